@@ -146,7 +146,7 @@ impl ExecutorHandle {
         };
         let label = labels::TOOLS.of_tenant(&context.setting.tenant, &call.tool);
         let clock = arguments.slots.clock();
-        let began = clock.mono();
+        let started = clock.mono();
         let outcome = arguments.toolbox.write(context, call, step).await;
         let word = match &outcome {
             WriteOutcome::Done(_) => "ok",
@@ -154,7 +154,7 @@ impl ExecutorHandle {
             _ => "failed",
         };
         if step == WriteStep::Send {
-            metrics::tool_call(label, word, clock.mono().saturating_sub(began));
+            metrics::tool_call(label, word, clock.mono().saturating_sub(started));
         }
         outcome
     }
@@ -252,7 +252,7 @@ impl ExecutorState {
         let kept = self.cache.clone();
         async move {
             let (reply, _permit) = answer_to;
-            let judged = guards.map(|desk| desk.judge(&context, &call));
+            let judged = guards.map(|service| service.judge(&context, &call));
             let (ruling, watch) = judged.unwrap_or((GuardDecision::Run, None));
             if matches!(ruling, GuardDecision::Blocked { .. }) {
                 metrics::refused_action(&context.setting.tenant, "guard");
@@ -291,12 +291,12 @@ async fn wait_until_abandoned<T>(reply: &RpcReplyPort<T>) {
 
 /// Acquires a slot for the tenant's job and holds it while `running` runs.
 async fn with_slot<T>(
-    places: &Arc<SlotPool>,
+    pool: &Arc<SlotPool>,
     tenant: TenantId,
     job_id: JobId,
     running: impl Future<Output = T>,
 ) -> T {
-    let _turn = places.acquire_for_job(tenant, job_id).await;
+    let _turn = pool.acquire_for_job(tenant, job_id).await;
     running.await
 }
 
@@ -318,14 +318,14 @@ async fn with_metrics(
     tool: Arc<str>,
     running: impl Future<Output = ToolOutput>,
 ) -> ToolOutput {
-    let began = clock.mono();
+    let started = clock.mono();
     let output = running.await;
     let outcome = match &output {
         output if output.ok => "ok",
         output if output.is_unknown => "unknown",
         _ => "failed",
     };
-    metrics::tool_call(tool, outcome, clock.mono().saturating_sub(began));
+    metrics::tool_call(tool, outcome, clock.mono().saturating_sub(started));
     output
 }
 
@@ -339,8 +339,8 @@ async fn with_observer(watch: Option<CallObserver>, running: impl Future<Output 
 }
 
 /// Runs or blocks a call according to the guards' ruling.
-async fn apply_ruling(ruling: GuardDecision, running: impl Future<Output = ToolOutput>) -> ToolOutput {
-    match ruling {
+async fn apply_ruling(decision: GuardDecision, running: impl Future<Output = ToolOutput>) -> ToolOutput {
+    match decision {
         GuardDecision::Run => running.await,
         GuardDecision::Blocked { output } => *output,
         GuardDecision::RunWarned { line } => {

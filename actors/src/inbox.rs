@@ -217,28 +217,32 @@ impl TaskInbox {
     }
 
     /// Queues a request.
-    pub fn push(&self, word: &ProgramMessage, deltas: Option<DeltaSink>) -> Result<ResponseSlot, UserError> {
-        self.push_with(word, Vec::new(), deltas)
+    pub fn push(
+        &self,
+        message: &ProgramMessage,
+        deltas: Option<DeltaSink>,
+    ) -> Result<ResponseSlot, UserError> {
+        self.push_with(message, Vec::new(), deltas)
     }
 
     fn push_with(
         &self,
-        word: &ProgramMessage,
+        message: &ProgramMessage,
         items: Vec<String>,
         deltas: Option<DeltaSink>,
     ) -> Result<ResponseSlot, UserError> {
-        let line = serde_json::to_vec(word).map_err(|error| UserError::new(&codes::DEFECT, error))?;
-        self.push_line(line, items, Some(word), deltas)
+        let line = serde_json::to_vec(message).map_err(|error| UserError::new(&codes::DEFECT, error))?;
+        self.push_line(line, items, Some(message), deltas)
     }
 
     fn push_line(
         &self,
         line: Vec<u8>,
         items: Vec<String>,
-        word: Option<&ProgramMessage>,
+        program_message: Option<&ProgramMessage>,
         deltas: Option<DeltaSink>,
     ) -> Result<ResponseSlot, UserError> {
-        let kind = match word {
+        let kind = match program_message {
             Some(ProgramMessage::Done(outcome)) => InboxRequestKind::Done(outcome.id.clone()),
             Some(ProgramMessage::Ask(_)) => InboxRequestKind::Ask,
             Some(ProgramMessage::Progress(_)) => InboxRequestKind::Progress,
@@ -249,7 +253,10 @@ impl TaskInbox {
         if let Some(end) = &state.close_reason {
             return Err(end.clone());
         }
-        let path = word.map(ProgramMessage::path).unwrap_or_default().to_owned();
+        let path = program_message
+            .map(ProgramMessage::path)
+            .unwrap_or_default()
+            .to_owned();
         let unblocks =
             !state.exclusive.is_empty() && kind != InboxRequestKind::Progress && state.admits(&kind, &path);
         let bytes: usize = state
@@ -397,10 +404,10 @@ impl TaskInbox {
                 _ => false,
             };
         let reason = match news {
-            AgentEvent::Blocked(obstacle) if matches!(**obstacle, Blocker::Budget(_)) => {
-                UserError::new(&codes::BUDGET_SPENT, obstacle)
+            AgentEvent::Blocked(blocker) if matches!(**blocker, Blocker::Budget(_)) => {
+                UserError::new(&codes::BUDGET_SPENT, blocker)
             }
-            AgentEvent::Blocked(obstacle) => lease_ended(&obstacle.to_string()),
+            AgentEvent::Blocked(blocker) => lease_ended(&blocker.to_string()),
             AgentEvent::Failed { failure } => match failure.reason {
                 ReasonCode::BudgetExhausted(Dimension::Steps) => UserError::new(
                     &codes::BUDGET_SPENT,
@@ -528,8 +535,8 @@ impl TaskInbox {
 pub fn extract_reply(answer: Option<&ProtocolLine>) -> Result<AskReply, UserError> {
     match answer {
         Some(ProtocolLine::Answer(RuntimeMessage::Reply(reply))) => Ok(AskReply::clone(reply)),
-        Some(ProtocolLine::Answer(RuntimeMessage::Rejected(flaws))) => {
-            let detail = flaws.first().map_or("", |flaw| &flaw.detail);
+        Some(ProtocolLine::Answer(RuntimeMessage::Rejected(errors))) => {
+            let detail = errors.first().map_or("", |error| &error.detail);
             Err(UserError::new(&codes::REQUEST_INVALID, detail))
         }
         _ => Err(UserError::new(&codes::DEFECT, "a model call has no reply")),

@@ -42,7 +42,7 @@ pub(crate) fn merge(
     history: &[Arc<ArtifactVersion>],
     base: Digest,
     contract: &str,
-    bodies: MergeInputs<'_>,
+    inputs: MergeInputs<'_>,
 ) -> MergeOutcome {
     match versions_behind(history, base) {
         None => return MergeOutcome::Stale("its owner has since rewritten the artifact".to_owned()),
@@ -57,7 +57,7 @@ pub(crate) fn merge(
         base,
         newest,
         proposed,
-    } = bodies;
+    } = inputs;
     if base == newest {
         return MergeOutcome::Merged(proposed.to_vec());
     }

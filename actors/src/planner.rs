@@ -100,11 +100,14 @@ pub struct PlanContext<'a> {
 }
 
 /// Builds the work order for writing a plan or revising a failed one.
-pub fn plan_order(spec: &JobSpec, roles: &Arc<Roles>, ground: PlanContext<'_>) -> WorkOrder {
+pub fn plan_order(spec: &JobSpec, roles: &Arc<Roles>, context: PlanContext<'_>) -> WorkOrder {
     let bundle = roles.bundle();
-    let documents = ground.documents;
-    let usual = bundle.plans.get(bundle.default_plan(documents));
-    let example = ground.plan.or(usual).map(|plan| json!(without_questions(plan)));
+    let documents = context.documents;
+    let default = bundle.plans.get(bundle.default_plan(documents));
+    let example = context
+        .plan
+        .or(default)
+        .map(|plan| json!(without_questions(plan)));
     let example = example.unwrap_or_default();
     let on_one_line = |reasons: &[String]| {
         let words = |reason: &String| reason.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -113,8 +116,8 @@ pub fn plan_order(spec: &JobSpec, roles: &Arc<Roles>, ground: PlanContext<'_>) -
     let words = json!({
         "documents": documents,
         "limits": format_limits(&spec.budget),
-        "refused": on_one_line(ground.rejections),
-        "failed": on_one_line(ground.failures),
+        "refused": on_one_line(context.rejections),
+        "failed": on_one_line(context.failures),
         "example": example_text(example.clone()),
         "roles": describe_roles(roles),
         "tools": describe_tools(roles),
@@ -153,8 +156,8 @@ pub fn parse_plan(reply_text: &str, roles: &Roles) -> Result<Plan, Vec<String>> 
     }
     let contract = roles.planner().contract(false);
     let contract = contract.ok_or_else(|| vec!["plans have no contract".to_owned()])?;
-    let plan = parse_answer(reply_text, contract).map_err(|flaws| {
-        flaws
+    let plan = parse_answer(reply_text, contract).map_err(|errors| {
+        errors
             .into_iter()
             .map(|flaw| roles.versioned_text(flaw.detail))
             .collect::<Vec<String>>()

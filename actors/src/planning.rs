@@ -40,13 +40,13 @@ pub struct PlannerTask {
 impl Behavior for PlannerTask {
     fn prepare<'a>(&'a self, ports: &'a AgentPorts) -> BoxFuture<'a, Result<PreparedWork, AgentFailure>> {
         Box::pin(async move {
-            let ground = PlanContext {
+            let context = PlanContext {
                 documents: self.documents,
                 rejections: &self.rejections,
                 failures: &self.failures,
                 plan: self.plan.as_ref(),
             };
-            let order = plan_order(&self.spec, &ports.roles, ground);
+            let order = plan_order(&self.spec, &ports.roles, context);
             let prompts = order.with_signals(self.receipt.as_ref()).prompts()?;
             let replay = replay(self, ports, &self.past, prompts).await?;
             Ok(PreparedWork::CallModel { replay })

@@ -177,18 +177,18 @@ impl ProgramLoop {
     }
 
     /// Matches a request, whose digest is `request`, against the journal.
-    pub fn match_request(&mut self, wanted: &ProgramRequest, request: Digest) -> ReplayDecision {
+    pub fn match_request(&mut self, program_request: &ProgramRequest, request: Digest) -> ReplayDecision {
         if let Some(answer) = self.replay(request) {
             return ReplayDecision::Replay(answer);
         }
-        let action = match wanted {
+        let action = match program_request {
             ProgramRequest::Model(request) => StepAction::CallModel(Arc::clone(request)),
             ProgramRequest::Tool { call, .. } => {
                 StepAction::CallTool(Arc::clone(call), self.call_id(call, request))
             }
         };
         let is_known = matches!(&action, StepAction::CallTool(_, id) if self.writes.contains_key(id) || self.open_calls.contains(id));
-        if !is_known && let Some(mismatch) = self.mismatch(wanted) {
+        if !is_known && let Some(mismatch) = self.mismatch(program_request) {
             self.has_mismatched |= mismatch.write.is_none();
             return ReplayDecision::Mismatch(mismatch);
         }
@@ -319,8 +319,8 @@ impl ProgramLoop {
 
     /// Returns how an unrecorded request diverges from the journal. Of the harmless mismatches, only the first is
     /// reported.
-    fn mismatch(&self, wanted: &ProgramRequest) -> Option<Mismatch> {
-        let (call, writes) = match wanted {
+    fn mismatch(&self, request: &ProgramRequest) -> Option<Mismatch> {
+        let (call, writes) = match request {
             ProgramRequest::Model(_) => (None, false),
             ProgramRequest::Tool { call, writes } => (Some(call), *writes),
         };

@@ -234,17 +234,17 @@ impl WorkOrder {
     /// Adds instructions that explain why earlier work on the task was rejected.
     #[must_use]
     pub fn with_objections(self, objections: &[Violation]) -> Self {
-        let said = objections.iter().map(|flaw| match flaw.reason {
+        let said = objections.iter().map(|violation| match violation.reason {
             ReasonCode::Stalled => {
                 let note = self
                     .roles
                     .versioned_text("An earlier attempt got stuck: {}. Try a different approach.");
-                note.replace("{}", &flaw.detail)
+                note.replace("{}", &violation.detail)
             }
             _ => {
                 self.roles
                     .versioned_text("An earlier answer to this task was rejected: ")
-                    + &flaw.detail
+                    + &violation.detail
             }
         });
         let lines: Vec<String> = self.instructions.into_iter().chain(said).collect();

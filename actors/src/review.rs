@@ -134,9 +134,9 @@ impl Behavior for CriticBehavior {
             let author = ports.role(&self.task.subject.role)?;
             let work = match self.load_work(ports).await? {
                 Ok(work) => work,
-                Err(flaw) => {
+                Err(error) => {
                     return Ok(PreparedWork::Done(self.verdict_event(CheckVerdict {
-                        violations: vec![flaw],
+                        violations: vec![error],
                         score_milli: None,
                     })));
                 }
@@ -246,7 +246,7 @@ impl CriticBehavior {
                         // A critic prepares only once, and a second value would be identical.
                         match &self.proposal.get_or_init(|| proposal).outcome {
                             Ok((_, body)) => body.clone(),
-                            Err(flaw) => return Ok(Err(flaw.clone())),
+                            Err(violation) => return Ok(Err(violation.clone())),
                         }
                     }
                 };
@@ -352,23 +352,23 @@ impl CriticBehavior {
         let CriticTask {
             spec, node, inputs, ..
         } = &self.task;
-        let ground = TaskInputs {
+        let context = TaskInputs {
             item: inputs.0.clone(),
             inputs: &inputs.1,
             coverage: &self.task.covered,
             target: self.proposal.get().map(|proposal| proposal.merged_with),
         };
-        let view = load_task_view(ports, spec, node, &author.spec.input, ground).await?;
+        let view = load_task_view(ports, spec, node, &author.spec.input, context).await?;
         let composer = composer_of(&ports.natives, &author.spec);
         let composer = composer.ok_or_else(|| missing_component(author, author.spec.compose.as_deref()))?;
-        let begun = with_sources_blocking(ports, move |sources| composer.begin(&view, sources)).await??;
+        let started = with_sources_blocking(ports, move |sources| composer.begin(&view, sources)).await??;
         Ok(CheckInput {
             task: BeginTask {
                 id: self.task.past.task_id.to_string(),
                 round: self.task.round,
                 ..task_description(spec, node, author)
             },
-            input: input_json(&begun.material()),
+            input: input_json(&started.material()),
             work: Some(work.body.bytes())
                 .filter(|_| author.makes_data())
                 .and_then(|body| serde_json::from_slice(body).ok())

@@ -279,8 +279,8 @@ impl<P: RequestBuilder> StepReplay<P> {
                     .extend(messages.into_iter().map(ConversationTurn::Steered));
                 LoopDecision::Continue
             }
-            RecordedEvent::InvalidAnswer(flaws) => self.conversation.on_invalid_answer(flaws),
-            RecordedEvent::Rejected(flaws) => self.conversation.reject(flaws),
+            RecordedEvent::InvalidAnswer(errors) => self.conversation.on_invalid_answer(errors),
+            RecordedEvent::Rejected(errors) => self.conversation.reject(errors),
         };
     }
 
@@ -380,8 +380,8 @@ impl<P: RequestBuilder> StepLoop<P> {
                 self.state = StepLoopState::Executing(step_id, action.clone());
                 Some(LoopAction::Execute(step_id, action))
             }
-            (StepLoopState::Reserving(step_id, _), LoopInput::Denied(refused, dimension))
-                if refused == step_id =>
+            (StepLoopState::Reserving(step_id, _), LoopInput::Denied(rejected, dimension))
+                if rejected == step_id =>
             {
                 Some(LoopAction::Exhausted(step_id, dimension))
             }
@@ -407,8 +407,8 @@ impl<P: RequestBuilder> StepLoop<P> {
                 self.state = StepLoopState::Reserving(next_id, action);
                 None
             }
-            (StepLoopState::Concluding, LoopInput::InvalidAnswer(flaws)) => {
-                Some(match self.conversation.on_invalid_answer(flaws) {
+            (StepLoopState::Concluding, LoopInput::InvalidAnswer(errors)) => {
+                Some(match self.conversation.on_invalid_answer(errors) {
                     LoopDecision::Stalled(seen) => LoopAction::Stalled(seen),
                     LoopDecision::Continue | LoopDecision::Conclude(_) => self.reserve_next(),
                 })
@@ -425,10 +425,10 @@ impl<P: RequestBuilder> StepLoop<P> {
         LoopAction::Conclude(answer)
     }
 
-    fn record(&mut self, step_id: StepId, outcome: StepExchange, then: LoopDecision) -> LoopAction {
+    fn record(&mut self, step_id: StepId, outcome: StepExchange, decision: LoopDecision) -> LoopAction {
         let seq = self.next_seq;
         self.next_seq += 1;
-        let next = match then {
+        let next = match decision {
             LoopDecision::Conclude(answer) => {
                 self.state = StepLoopState::Concluding;
                 NextAction::Conclude(answer)
@@ -541,15 +541,15 @@ impl<P: RequestBuilder> LoopConversation<P> {
         LoopDecision::from_stall(seen.filter(|_| !is_told_first))
     }
 
-    fn reject(&mut self, flaws: Vec<Violation>) -> LoopDecision {
-        let reasons: Vec<String> = flaws
+    fn reject(&mut self, violations: Vec<Violation>) -> LoopDecision {
+        let reasons: Vec<String> = violations
             .iter()
-            .map(|flaw| format!("{}: {}", flaw.reason, flaw.detail))
+            .map(|violation| format!("{}: {}", violation.reason, violation.detail))
             .collect();
         let seen = self
             .stalls
             .record_rejection(&self.last_answer(), &reasons.join("; "));
-        self.turns.push(ConversationTurn::Rejected(flaws));
+        self.turns.push(ConversationTurn::Rejected(violations));
         self.pending_calls.clear();
         LoopDecision::from_stall(seen)
     }
@@ -587,12 +587,12 @@ impl<P: RequestBuilder> LoopConversation<P> {
         }
     }
 
-    fn on_invalid_answer(&mut self, flaws: Vec<Violation>) -> LoopDecision {
-        match flaws.first().and_then(crate::answer::text_calls::failure) {
+    fn on_invalid_answer(&mut self, violations: Vec<Violation>) -> LoopDecision {
+        match violations.first().and_then(crate::answer::text_calls::failure) {
             Some(_) => self.text_calls += 1,
             None => self.invalid_answers += 1,
         }
-        self.reject(flaws)
+        self.reject(violations)
     }
 
     /// Plans step `seq`: the next pending tool call, or else a model request.

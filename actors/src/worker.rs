@@ -307,7 +307,7 @@ impl Behavior for WorkerBehavior {
                 return Ok(started);
             }
             let earlier = match &self.task.rejected_work {
-                Some(refused) => refused.turns(ports).await?,
+                Some(rejected) => rejected.turns(ports).await?,
                 None => Vec::new(),
             };
             let spec = &self.task.spec;
@@ -579,7 +579,7 @@ impl WorkerBehavior {
     async fn compose_answer(
         &self,
         ports: &AgentPorts,
-        gathered: &WorkerInputs,
+        inputs: &WorkerInputs,
         answer: &AgentAnswer,
     ) -> Result<Vec<u8>, AnswerError> {
         let takes_lessons = self.task.spec.knowledge.used;
@@ -587,7 +587,7 @@ impl WorkerBehavior {
             Some(NodePurpose::Collapsed) => peers::conclusion(&answer.text),
             _ => &answer.text,
         };
-        let value = match gathered.role.contract(takes_lessons) {
+        let value = match inputs.role.contract(takes_lessons) {
             Some(contract) => answer::parse_answer(text, contract).map_err(|mut violations| {
                 // Version 1 prompts for a row do not include the schema.
                 if self.task.spec.rows.is_some() && ports.roles.is_v1() {
@@ -607,31 +607,31 @@ impl WorkerBehavior {
             }
             None => text.into(),
         };
-        self.compose_value(ports, gathered, value).await
+        self.compose_value(ports, inputs, value).await
     }
 
     /// Validates and composes a program's output, which is already a JSON value.
     async fn compose_program_output(
         &self,
         ports: &AgentPorts,
-        gathered: &WorkerInputs,
+        inputs: &WorkerInputs,
         value: Value,
     ) -> Result<Vec<u8>, AnswerError> {
         // A plain-text program also writes JSON output as text.
-        let value = match (&value, &gathered.role.spec.run) {
+        let value = match (&value, &inputs.role.spec.run) {
             (Value::String(text), RoleRunner::Program(program))
                 if program.speaks == ProgramIoFormat::Text =>
             {
-                let wants_text = gathered.role.contract(false).is_none();
+                let wants_text = inputs.role.contract(false).is_none();
                 let read = serde_json::from_str(text).ok().filter(|_| !wants_text);
                 read.unwrap_or(value)
             }
             _ => value,
         };
         let writes = |tool: &str| ports.roles.tool(tool).is_some_and(|tool| !tool.only_reads());
-        let violations = match gathered.role.contract(false) {
+        let violations = match inputs.role.contract(false) {
             // The write has already taken effect, so accept any result.
-            _ if matches!(&gathered.role.spec.run, RoleRunner::Tool(tool) if writes(tool)) => Vec::new(),
+            _ if matches!(&inputs.role.spec.run, RoleRunner::Tool(tool) if writes(tool)) => Vec::new(),
             Some(contract) => contract.violations(&value),
             None if value.is_string() => Vec::new(),
             None => vec![Violation {
@@ -640,7 +640,7 @@ impl WorkerBehavior {
             }],
         };
         if violations.is_empty() {
-            self.compose_value(ports, gathered, value).await
+            self.compose_value(ports, inputs, value).await
         } else {
             Err(AnswerError::Violations(violations))
         }
@@ -649,12 +649,12 @@ impl WorkerBehavior {
     async fn compose_value(
         &self,
         ports: &AgentPorts,
-        gathered: &WorkerInputs,
+        inputs: &WorkerInputs,
         value: Value,
     ) -> Result<Vec<u8>, AnswerError> {
         let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let work = Arc::clone(&gathered.composition);
-        if gathered.role.spec.compose.is_none() && is_short(&value) {
+        let work = Arc::clone(&inputs.composition);
+        if inputs.role.spec.compose.is_none() && is_short(&value) {
             let opened = &opened;
             return work.compose(ValidatedAnswer { value, opened }, &*ports.sources);
         }

@@ -54,8 +54,8 @@ pub fn forecast_job(
     let Some((plan, author)) = planner::predefined_plan(spec, roles, listed.documents, None) else {
         return Ok(forecast);
     };
-    let refused = planner::validate(&plan, spec, roles, listed.documents);
-    if let Some(flaw) = refused.first() {
+    let rejected = planner::validate(&plan, spec, roles, listed.documents);
+    if let Some(flaw) = rejected.first() {
         return Err(UserError::new(
             &codes::SPEC_VALUE,
             format!("invalid plan: {flaw}"),

@@ -441,8 +441,8 @@ pub fn queue_age(tenant: &Arc<str>, age: Duration) {
 }
 
 /// Sets the number of a tenant's open jobs in one state.
-pub fn open_jobs(tenant: &Arc<str>, doing: OpenJobState, jobs: u64) {
-    gauge!(OPEN_JOBS, "tenant" => Arc::clone(tenant), "state" => doing.as_str()).set(jobs as f64);
+pub fn open_jobs(tenant: &Arc<str>, state: OpenJobState, jobs: u64) {
+    gauge!(OPEN_JOBS, "tenant" => Arc::clone(tenant), "state" => state.as_str()).set(jobs as f64);
 }
 
 /// Sets the longest time for which one of a tenant's jobs has made no progress, and the number of stuck jobs.

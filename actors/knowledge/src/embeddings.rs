@@ -118,21 +118,21 @@ pub(super) struct EmbeddingContext<'a> {
 impl EmbeddingProgress {
     /// Restores the stored vectors, and deletes any whose signal is gone or whose model has changed. This is not called
     /// without an embedder, so the vectors remain for a later process that has one.
-    pub(super) fn restore(&mut self, place: &mut EmbeddingContext<'_>) {
-        let maker = place.embedder.maker();
+    pub(super) fn restore(&mut self, context: &mut EmbeddingContext<'_>) {
+        let maker = context.embedder.maker();
         let kept = std::mem::take(&mut self.stored);
         let mut used = BTreeSet::new();
-        for (signal, text) in place.base.unembedded_documents(usize::MAX, None) {
+        for (signal, text) in context.base.unembedded_documents(usize::MAX, None) {
             let key = persistence::vector_key(&maker, &text);
             if let Some(vector) = kept.get(&key).cloned().and_then(Vector::new) {
-                place.base.set_vector(signal, vector);
+                context.base.set_vector(signal, vector);
                 // Signals in different scopes may have the same text.
                 used.insert(key);
             }
         }
         self.rows = used.len();
         for key in kept.into_keys().filter(|key| !used.contains(key)) {
-            place.batch.put(key, None);
+            context.batch.put(key, None);
         }
     }
 
@@ -157,7 +157,7 @@ impl EmbeddingProgress {
     /// starts with the next tick or new signal.
     pub(super) fn on_response(
         &mut self,
-        place: &mut EmbeddingContext<'_>,
+        context: &mut EmbeddingContext<'_>,
         signals: &[(DocumentId, String)],
         vectors: Result<Vec<Vec<i8>>, KnowledgeError>,
     ) -> bool {
@@ -179,13 +179,13 @@ impl EmbeddingProgress {
         metrics::record_embeddings("signal", &vectors, signals.len());
         match vectors {
             Ok(vectors) => {
-                let maker = place.embedder.maker();
+                let maker = context.embedder.maker();
                 for ((id, text), vector) in signals.iter().zip(vectors) {
                     let value = persistence::vector_value(vector.components());
                     // Do not store a vector for a document that has since been removed.
-                    if place.base.set_vector(*id, vector) && self.rows < STORED_MAX {
+                    if context.base.set_vector(*id, vector) && self.rows < STORED_MAX {
                         self.rows += 1;
-                        place
+                        context
                             .batch
                             .put(persistence::vector_key(&maker, text), Some(value));
                     }

@@ -287,13 +287,13 @@ impl KnowledgeState {
         Ok(self.base.recall_response(&receipt, now))
     }
 
-    fn use_receipt(&mut self, call: ReceiptCall, found: &LoadedReceipt) -> ReceiptResult {
-        let receipt = &found.run.receipt;
+    fn use_receipt(&mut self, call: ReceiptCall, loaded_receipt: &LoadedReceipt) -> ReceiptResult {
+        let receipt = &loaded_receipt.run.receipt;
         let recent = self.recent.receipts.get(&receipt.receipt_id);
-        let is_counted = found.is_counted
+        let is_counted = loaded_receipt.is_counted
             || recent.is_some_and(|(_, is_concluded)| *is_concluded)
             || self.cluster_verdict(receipt).is_some();
-        let is_known = is_counted || found.is_foreign || self.open_receipts.contains(receipt);
+        let is_known = is_counted || loaded_receipt.is_foreign || self.open_receipts.contains(receipt);
         if !is_known || receipt.at.0 < self.expired_before() {
             return ReceiptResult::NotFound;
         }
@@ -311,7 +311,7 @@ impl KnowledgeState {
                 cost_micro,
                 ..
             } => self
-                .judge(&found.run, &verdict, used, VerdictContext::default())
+                .judge(&loaded_receipt.run, &verdict, used, VerdictContext::default())
                 .map(|judged| {
                     self.open_receipts.close(receipt, cost_micro, &mut self.batch);
                     let counting = if judged.is_changed {

@@ -281,7 +281,7 @@ impl KnowledgeState {
         arguments: KnowledgeArguments,
         fleet: FleetState,
         myself: ActorRef<Envelope<KnowledgeMessage>>,
-        kept: StoredKnowledge,
+        knowledge: StoredKnowledge,
     ) -> Self {
         let now = arguments.clock.now();
         let StoredKnowledge {
@@ -298,7 +298,7 @@ impl KnowledgeState {
             has_old_keys,
             damaged,
             newer,
-        } = kept;
+        } = knowledge;
         let mut batch = WriteBatch::default();
         if has_old_format {
             for (of, breaker) in &breakers {
@@ -306,8 +306,8 @@ impl KnowledgeState {
                 batch.put(key, Some(value));
             }
         }
-        if let Some(desk) = &arguments.guards {
-            desk.restore(breakers.clone());
+        if let Some(service) = &arguments.guards {
+            service.restore(breakers.clone());
         }
         let node = node.unwrap_or_else(|| NodeRow::new(arguments.node, now));
         let opening = KnowledgeInit {
@@ -725,13 +725,13 @@ impl KnowledgeState {
 
     /// Passes an input to the replicator. Does nothing after a failed write, because peers would otherwise retain facts
     /// that this node loses.
-    fn on_gossip(&mut self, word: GossipInput) {
+    fn on_gossip(&mut self, input: GossipInput) {
         let now = self.now();
-        let is_round = matches!(word, GossipInput::Round);
+        let is_round = matches!(input, GossipInput::Round);
         let Some(exchange) = self.replicator.as_mut().filter(|_| self.write_error.is_none()) else {
             return;
         };
-        let (news, messages) = exchange.handle(word, &mut self.base, now);
+        let (news, messages) = exchange.handle(input, &mut self.base, now);
         self.persist_and_replicate(&news);
         let messages = self.outgoing.release_or_buffer(messages);
         if let Some(exchange) = &self.replicator {
@@ -761,8 +761,8 @@ impl KnowledgeState {
 
     /// Publishes the active guards to the executor.
     fn publish_guards(&self) {
-        if let Some(desk) = &self.arguments.guards {
-            desk.refresh(&self.base, self.now());
+        if let Some(service) = &self.arguments.guards {
+            service.refresh(&self.base, self.now());
         }
     }
 
@@ -773,7 +773,7 @@ impl KnowledgeState {
             .arguments
             .guards
             .as_ref()
-            .is_some_and(|desk| desk.register_tenant(tenant))
+            .is_some_and(|service| service.register_tenant(tenant))
         {
             self.publish_guards();
         }
@@ -782,7 +782,11 @@ impl KnowledgeState {
     /// Records the tool outages detected here as facts, so that all of the tenant's nodes stop calling those tools.
     /// This happens within one gossip round in a fleet, and by the next tick on a standalone node.
     fn report_outages(&mut self) {
-        let found = self.arguments.guards.as_ref().map(|desk| desk.take_outages());
+        let found = self
+            .arguments
+            .guards
+            .as_ref()
+            .map(|service| service.take_outages());
         let mut facts = Vec::new();
         let now = self.now();
         for (tenant, outage) in found.unwrap_or_default() {
@@ -797,10 +801,10 @@ impl KnowledgeState {
     /// Adds changed breakers to the pending batch. A run concludes after its tool calls, so their effect on breakers is
     /// durable no later than the conclusion.
     fn persist_breakers(&mut self) {
-        let Some(desk) = &self.arguments.guards else {
+        let Some(service) = &self.arguments.guards else {
             return;
         };
-        for (of, breaker) in desk.take_changed_breakers() {
+        for (of, breaker) in service.take_changed_breakers() {
             if let Some(breaker) = breaker {
                 let (key, value) = persistence::breaker_row(of, &breaker);
                 self.batch.put(key, Some(value));

@@ -119,13 +119,13 @@ impl KnowledgeState {
         });
     }
 
-    pub(super) fn on_survey_finished(&mut self, surveyed: SurveyResult) {
-        self.schedule.survey_due = self.schedule.next_due(surveyed.took, SURVEY_SHARE);
-        if let Some((stats, took)) = surveyed.stats {
+    pub(super) fn on_survey_finished(&mut self, result: SurveyResult) {
+        self.schedule.survey_due = self.schedule.next_due(result.took, SURVEY_SHARE);
+        if let Some((stats, took)) = result.stats {
             metrics::record_stats(&stats);
             self.schedule.stats_due = self.schedule.next_due(took, STATS_SHARE);
         }
-        if let Some(mut findings) = surveyed.findings {
+        if let Some(mut findings) = result.findings {
             let facts = self.base.finish_scan(&mut findings, self.now());
             self.persist_and_replicate(&facts);
             self.tasks.spawn_blocking(move || drop(findings));
@@ -134,7 +134,7 @@ impl KnowledgeState {
 }
 
 fn timed<T>(clock: &dyn Clock, work: impl FnOnce() -> T) -> (T, Duration) {
-    let began = clock.mono();
+    let started = clock.mono();
     let result = work();
-    (result, clock.mono().saturating_sub(began))
+    (result, clock.mono().saturating_sub(started))
 }

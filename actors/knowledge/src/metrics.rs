@@ -233,9 +233,9 @@ pub(crate) fn record_recall(receipt: &Receipt) {
     }
 }
 
-pub(crate) fn record_conclusion(concluded: &LearningResult) {
-    counter!(KNOWLEDGE_PROPOSALS_TOTAL, "outcome" => "taken").increment(concluded.signals.len() as u64);
-    counter!(KNOWLEDGE_PROPOSALS_TOTAL, "outcome" => "refused").increment(concluded.rejected.len() as u64);
+pub(crate) fn record_conclusion(result: &LearningResult) {
+    counter!(KNOWLEDGE_PROPOSALS_TOTAL, "outcome" => "taken").increment(result.signals.len() as u64);
+    counter!(KNOWLEDGE_PROPOSALS_TOTAL, "outcome" => "refused").increment(result.rejected.len() as u64);
 }
 
 pub(crate) fn record_guarded_call(verdict: &'static str) {

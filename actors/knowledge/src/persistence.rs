@@ -181,7 +181,7 @@ impl StoredVerdict {
 }
 
 impl ConclusionRow {
-    pub(super) fn new(conclusion: &RunReport, concluded: &LearningResult, now: Timestamp) -> Self {
+    pub(super) fn new(conclusion: &RunReport, result: &LearningResult, now: Timestamp) -> Self {
         Self {
             outcomes: conclusion.outcomes.clone(),
             proposals: conclusion.proposals.clone(),
@@ -191,8 +191,8 @@ impl ConclusionRow {
             refused: conclusion.refused,
             taught: RunContribution {
                 version: conclusion.version,
-                baseline: concluded.baseline,
-                lessons: concluded.signals.clone(),
+                baseline: result.baseline,
+                lessons: result.signals.clone(),
                 at: Some(now),
             },
             used: None,
@@ -440,7 +440,7 @@ fn decode_breaker(key: &[u8], value: &[u8]) -> Result<((u128, SignalId), Breaker
     };
     let mut of = ByteReader::with_version(&key[BREAKER_KEY.len()..], version);
     let of = of.tenant().and_then(|tenant| Ok((tenant, of.array()?)));
-    let (tenant, signal) = of.map_err(|flaw| flaw.to_string())?;
+    let (tenant, signal) = of.map_err(|error| error.to_string())?;
     let row: BreakerRow = decode(value)?;
     let breaker = Breaker {
         blocked_since: row.blocked_since,

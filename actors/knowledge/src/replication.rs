@@ -102,12 +102,12 @@ impl Replicator {
     /// node's writes are durable.
     pub(super) fn handle(
         &mut self,
-        word: GossipInput,
+        input: GossipInput,
         base: &mut KnowledgeBase,
         now: u64,
     ) -> (Vec<Fact>, Vec<Message>) {
         self.sync_membership(base);
-        let output = match word {
+        let output = match input {
             GossipInput::Arrived { from, message } => {
                 metrics::record_gossip_bytes("in", message.len());
                 self.gossip.on_message(base, from, &message, now)

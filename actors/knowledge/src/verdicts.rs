@@ -231,7 +231,7 @@ impl KnowledgeState {
         run: &StoredRun,
         verdict: &RunVerdict,
         used: Option<Vec<SignalId>>,
-        teaching: VerdictContext,
+        context: VerdictContext,
     ) -> Result<JudgedRun, SignalRejection> {
         let receipt = &run.receipt;
         let mut row = self.conclusion(run);
@@ -242,19 +242,19 @@ impl KnowledgeState {
         if verdict.is_of_job && has_own {
             return Ok(JudgedRun::default());
         }
-        if teaching.is_from_end_user && earlier.is_some_and(|earlier| !earlier.is_from_end_user()) {
+        if context.is_from_end_user && earlier.is_some_and(|earlier| !earlier.is_from_end_user()) {
             return Err(SignalRejection {
                 detail: "the reply has a verdict already, which an end user cannot replace".to_owned(),
             });
         }
-        let at = if teaching.is_from_end_user {
+        let at = if context.is_from_end_user {
             0
         } else {
             self.now().max(StoredVerdict::TIME_MIN)
         };
         let text = verdict.lesson.as_deref();
         let lesson = text
-            .map(|text| self.add_verdict_lesson(receipt, text, teaching.share))
+            .map(|text| self.add_verdict_lesson(receipt, text, context.share))
             .transpose()?;
         let stored = StoredVerdict {
             is_of_task: !verdict.is_of_job,
@@ -277,9 +277,9 @@ impl KnowledgeState {
                 self.persist_and_replicate(&facts);
             }
             row.verdict = Some(stored);
-            if !self.bundle_versions.is_withdrawn(teaching.version) {
+            if !self.bundle_versions.is_withdrawn(context.version) {
                 row.used = used.or(row.used);
-                row.taught.version = teaching.version;
+                row.taught.version = context.version;
                 self.credit(receipt, verdict, &mut row);
             }
             self.revise(receipt, row);

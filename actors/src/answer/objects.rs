@@ -189,9 +189,9 @@ impl ObjectScanner {
             self.values = self.before_reasoning;
         }
         let none = || "the answer contains no JSON object".to_owned();
-        let flaw = self.truncation_error.or(self.syntax_error);
+        let error = self.truncation_error.or(self.syntax_error);
         CandidateObjects {
-            error: flaw.or_else(|| self.values.is_empty().then(none)),
+            error: error.or_else(|| self.values.is_empty().then(none)),
             values: self.values,
             bytes_scanned: self.bytes_scanned,
         }

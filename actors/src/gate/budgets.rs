@@ -183,9 +183,9 @@ impl TenantBudgets {
                 .map_err(|error| Box::new(other_blocker(format!("cannot read tenant spending: {error}"))))?;
             self.wait_for_budget(sums, tenant, worst).await
         };
-        let reserved = reserved.map_err(|(refusal, most)| {
+        let reserved = reserved.map_err(|(rejection, most)| {
             metrics::refused_action(tenant, "quota");
-            Box::new(budget_blocker(refusal, most))
+            Box::new(budget_blocker(rejection, most))
         })?;
         Ok(BudgetReservation {
             budgets: self,
@@ -280,7 +280,7 @@ impl TenantBudgets {
             match self.try_reserve(sums, tenant, most) {
                 Ok(()) => return Ok(most),
                 Err((shortage, _)) if shortage.cause == ShortageCause::Reserved => freed.await,
-                Err(refusal) => return Err((refusal, most)),
+                Err(rejection) => return Err((rejection, most)),
             }
         }
     }
@@ -337,8 +337,8 @@ impl TenantBudgets {
         let spending = &mut tenants.entry(tenant.clone()).or_default().spending;
         let of_all = all.shortage(&common, now, most).map(|shortage| (shortage, None));
         let of_own = spending.shortage(&own, now, most);
-        if let Some(refusal) = of_all.max(of_own.map(|shortage| (shortage, Some(tenant)))) {
-            return Err(refusal);
+        if let Some(rejection) = of_all.max(of_own.map(|shortage| (shortage, Some(tenant)))) {
+            return Err(rejection);
         }
         all.reserve(most);
         spending.reserve(most);

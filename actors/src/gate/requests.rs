@@ -88,9 +88,9 @@ impl RequestAdmission {
             .await
         {
             Ok(turn) => Box::new(turn),
-            Err(refusal) => {
+            Err(rejection) => {
                 // An error means that a blocker is already set.
-                let _ = self.blocker.set(refusal);
+                let _ = self.blocker.set(rejection);
                 pending().await
             }
         }
@@ -193,9 +193,9 @@ impl Drop for ReservedCall<'_> {
 struct SentGuard(Arc<InFlightGuard>);
 
 impl SentGuard {
-    fn new(noted: &Arc<InFlightGuard>) -> Self {
-        noted.set_phase(RequestPhase::Sent);
-        Self(Arc::clone(noted))
+    fn new(guard: &Arc<InFlightGuard>) -> Self {
+        guard.set_phase(RequestPhase::Sent);
+        Self(Arc::clone(guard))
     }
 }
 

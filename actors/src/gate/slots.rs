@@ -376,8 +376,8 @@ pub struct SlotPermit(Option<(Arc<SlotPool>, SlotRequest)>);
 impl Drop for SlotPermit {
     fn drop(&mut self) {
         if let Some((places, claim)) = self.0.take() {
-            let begun = places.with_queue(|queue, now| queue.release(&claim, now));
-            places.grant(begun);
+            let started = places.with_queue(|queue, now| queue.release(&claim, now));
+            places.grant(started);
         }
     }
 }
@@ -401,10 +401,10 @@ impl ProviderTimeCharge {
 
 impl Drop for ProviderTimeCharge {
     fn drop(&mut self) {
-        let begun = self
+        let started = self
             .model_queue
             .with_queue(|queue, now| queue.discharge(&self.tenant, now));
-        self.model_queue.grant(begun);
+        self.model_queue.grant(started);
     }
 }
 
@@ -476,14 +476,14 @@ impl SlotPool {
     }
 
     fn set_limits(self: &Arc<Self>, limits: QueueLimits) {
-        let begun = self.with_queue(|queue, now| queue.set_limits(limits, now));
-        self.grant(begun);
+        let started = self.with_queue(|queue, now| queue.set_limits(limits, now));
+        self.grant(started);
     }
 
     /// Sends permits to the waiters that the queue has admitted. If a waiter is gone, its permit is dropped, which
     /// releases the slot.
-    fn grant(self: &Arc<Self>, begun: Vec<(SlotRequest, Waiter)>) {
-        for (claim, waiter) in begun {
+    fn grant(self: &Arc<Self>, started: Vec<(SlotRequest, Waiter)>) {
+        for (claim, waiter) in started {
             let _ = waiter.permit_tx.send(SlotPermit(Some((Arc::clone(self), claim))));
         }
     }

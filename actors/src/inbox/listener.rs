@@ -179,9 +179,9 @@ async fn relay_filter(process: Program, text: String, inbox: Arc<TaskInbox>) -> 
 }
 
 impl Process for Listener {
-    fn exchange(&mut self, told: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
-        self.inbox.answer(serde_json::from_slice(&told.bytes).ok());
-        if told.is_last {
+    fn exchange(&mut self, input: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
+        self.inbox.answer(serde_json::from_slice(&input.bytes).ok());
+        if input.is_last {
             self.inbox.close(lease_ended("the task has finished"));
         }
         Box::pin(async move {

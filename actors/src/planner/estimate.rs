@@ -174,12 +174,12 @@ impl CostEstimator<'_> {
             .min(u64::from(self.spec.work.answer_tokens_max))
     }
 
-    fn cost_of(&self, model: &ModelName, usual: TypicalUsage) -> Amount {
+    fn cost_of(&self, model: &ModelName, default: TypicalUsage) -> Amount {
         let TypicalUsage {
             calls,
             tokens_in,
             tokens_out,
-        } = usual;
+        } = default;
         Amount {
             tokens_in,
             tokens_out,
@@ -252,14 +252,14 @@ fn runs(node: &PlanNode) -> (u64, u64) {
             let n = u64::from(width.n);
             let judges = u64::from(width.select == Selector::Judge);
             let first_wave = width.wave.map_or(n / 2 + 1, u64::from);
-            let usual = match width.select {
+            let default = match width.select {
                 Selector::All => n,
                 Selector::Check | Selector::FirstValid => first_wave,
                 Selector::Majority | Selector::Judge => {
                     first_wave.max(width.agree.map_or(n / 2 + 1, u64::from))
                 }
             };
-            (usual + judges, n + judges)
+            (default + judges, n + judges)
         }
         (None, Some(debate)) if debate.form == Some(DebateForm::Collapsed) => (1, 1),
         (None, Some(debate)) => {

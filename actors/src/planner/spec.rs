@@ -223,9 +223,9 @@ fn validate_params(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
         return Err(UserError::new(&codes::SPEC_KEY, message));
     }
     match contract.violations(&params.into()).first() {
-        Some(flaw) => Err(invalid_value(format!(
+        Some(error) => Err(invalid_value(format!(
             "`params` does not match the bundle's schema: {}",
-            flaw.detail
+            error.detail
         ))),
         None => Ok(()),
     }
@@ -241,8 +241,8 @@ fn is_all_optional(schema: &Value) -> bool {
 fn validate_shape(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
     let plans = &roles.bundle().plans;
     if spec.shape == Shape::Auto || is_advised(spec, roles.bundle()) {
-        let usual = [0, 2].map(|documents| roles.bundle().default_plan(documents));
-        return match usual.into_iter().find(|name| !plans.contains_key(*name)) {
+        let default = [0, 2].map(|documents| roles.bundle().default_plan(documents));
+        return match default.into_iter().find(|name| !plans.contains_key(*name)) {
             Some(_) if !plans.is_empty() => {
                 let names = plans.keys().take(PLANS_LISTED_MAX).map(String::as_str);
                 let more = (plans.len() > PLANS_LISTED_MAX).then_some("...");

@@ -61,8 +61,8 @@ impl fmt::Display for PlanViolation {
 
 impl PlanViolation {
     /// Formats each violation as one sentence for the plan's author.
-    pub fn reasons(flaws: &[Self]) -> Vec<String> {
-        flaws.iter().map(ToString::to_string).collect()
+    pub fn reasons(errors: &[Self]) -> Vec<String> {
+        errors.iter().map(ToString::to_string).collect()
     }
 
     fn for_plan(message: impl Into<String>, remedy: &'static str) -> Self {
@@ -85,9 +85,9 @@ pub fn validate(plan: &Plan, spec: &JobSpec, roles: &Roles, documents: usize) ->
     if spec.rows.is_some() {
         return Vec::new();
     }
-    let (plan, flaws) = &expand(plan, roles.bundle());
-    if !flaws.is_empty() {
-        return flaws.clone();
+    let (plan, violations) = &expand(plan, roles.bundle());
+    if !violations.is_empty() {
+        return violations.clone();
     }
     if plan.nodes.is_empty() {
         return vec![PlanViolation::for_plan(
@@ -166,9 +166,9 @@ impl<'a> PlanValidator<'a> {
 
     /// Like [`Self::report`], but with a specific remedy.
     fn report_with(&mut self, remedy: &'static str, message: impl Into<String>) {
-        let usual = std::mem::replace(&mut self.current.1, remedy);
+        let default = std::mem::replace(&mut self.current.1, remedy);
         self.report(message);
-        self.current.1 = usual;
+        self.current.1 = default;
     }
 
     /// Runs the checks that concern a single node.
@@ -266,9 +266,9 @@ impl<'a> PlanValidator<'a> {
     /// Checks the node's role, and the keys that only some kinds support.
     fn check_kind(&mut self, node: &PlanNode) {
         let id = quoted(&node.id);
-        let usual = std::mem::replace(&mut self.current.1, "choose a role that matches the node's kind");
+        let default = std::mem::replace(&mut self.current.1, "choose a role that matches the node's kind");
         self.check_role(node);
-        self.current.1 = usual;
+        self.current.1 = default;
         if !node.has_agent() && !needs_role(node) && node.review {
             self.report(format!("{id} requests a review, but produces nothing to review"));
         }

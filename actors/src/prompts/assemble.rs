@@ -34,14 +34,14 @@ pub struct Prompts {
 impl Prompts {
     /// Renders the prefix. Fails if the role's templates cannot be rendered.
     pub(super) fn new(mut order: WorkOrder) -> Result<Self, AgentFailure> {
-        let refused = |error: NotReady| AgentFailure {
+        let rejected = |error: NotReady| AgentFailure {
             reason: ReasonCode::ContractViolation,
             detail: error.to_string(),
             concerns_job: true,
         };
         let signals = signals::render(&order);
-        let first_turn = first_turn(&order, &signals, &order.material.pieces, 0).map_err(refused)?;
-        let system = system_prompt(&order, &first_turn).map_err(refused)?;
+        let first_turn = first_turn(&order, &signals, &order.material.pieces, 0).map_err(rejected)?;
+        let system = system_prompt(&order, &first_turn).map_err(rejected)?;
         let may_page = !order.roles.is_v1() && order.settings.tool_choice != Some(ToolChoice::None);
         let pager = (may_page && Pager::is_needed(&order)).then(|| Pager::offer(&mut order));
         let prefix = Box::new(PromptPrefix {
@@ -106,10 +106,10 @@ impl Prompts {
     /// Returns the limits after these turns, for a request with this many tokens of unread results.
     fn limits(&self, turns: &[ConversationTurn], unread_tokens: u64) -> PromptLimits {
         let order = &self.prefix.order;
-        let mut usual = u64::from(order.context_tokens_max);
+        let mut default = u64::from(order.context_tokens_max);
         if order.role.spec.input == RoleInput::Outputs && order.role.spec.compose.is_none() {
             // The material consists of other tasks' results, which the model has not read yet.
-            usual = usual.max(self.prefix_tokens + usual / 2);
+            default = default.max(self.prefix_tokens + default / 2);
         }
         let lowered = lowered_limit(turns);
         // A provider's rejection never drops input that the model has not seen. The task fails instead, with an error
@@ -118,8 +118,8 @@ impl Prompts {
             .iter()
             .any(|turn| matches!(turn, ConversationTurn::Reply(_)));
         PromptLimits {
-            seen: usual.min(self.delivery_tokens(lowered)),
-            material: (usual + unread_tokens).min(self.delivery_tokens(lowered.filter(|_| is_seen))),
+            seen: default.min(self.delivery_tokens(lowered)),
+            material: (default + unread_tokens).min(self.delivery_tokens(lowered.filter(|_| is_seen))),
         }
     }
 
@@ -243,8 +243,8 @@ impl Prompts {
         if tokens <= cap || matches!(turns.last(), None | Some(ConversationTurn::NewConversation)) {
             return false;
         }
-        let (_, anew) = self.assemble(&[turns, &[ConversationTurn::NewConversation]].concat());
-        anew.tokens() <= cap.max(tokens - tokens / 10)
+        let (_, again) = self.assemble(&[turns, &[ConversationTurn::NewConversation]].concat());
+        again.tokens() <= cap.max(tokens - tokens / 10)
     }
 
     /// Returns the settings for the request after these turns. A forced tool call applies only to the first request, or

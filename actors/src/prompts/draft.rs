@@ -504,14 +504,14 @@ fn question(order: &WorkOrder) -> String {
     }
 }
 
-fn is_worth_dropping(drafted: &DraftMessage) -> bool {
-    drafted.is_result && !drafted.is_dropped && drafted.bytes() >= RESULT_BYTES_MIN
+fn is_worth_dropping(message: &DraftMessage) -> bool {
+    message.is_result && !message.is_dropped && message.bytes() >= RESULT_BYTES_MIN
 }
 
-fn replace_with_marker(drafted: &mut DraftMessage) -> u64 {
-    let before = drafted.bytes();
-    drafted.drop_content();
-    estimate_tokens(before.saturating_sub(drafted.bytes())).max(1)
+fn replace_with_marker(message: &mut DraftMessage) -> u64 {
+    let before = message.bytes();
+    message.drop_content();
+    estimate_tokens(before.saturating_sub(message.bytes())).max(1)
 }
 
 fn part(name: &str, tokens: u64, omitted: usize) -> PromptPart {

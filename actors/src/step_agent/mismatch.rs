@@ -20,8 +20,8 @@ use crate::program_loop::{Mismatch, ProgramRequest};
 const CONTEXT_CHARS: usize = 30;
 
 /// Returns the full encoding of a request, whose digest identifies it for replay.
-pub(super) fn request_blob(wanted: &ProgramRequest) -> Result<Blob, ActorProcessingErr> {
-    match wanted {
+pub(super) fn request_blob(program_request: &ProgramRequest) -> Result<Blob, ActorProcessingErr> {
+    match program_request {
         ProgramRequest::Model(request) => Ok(Blob::new(JournaledRequest::encode(
             &without_state(request),
             None,
@@ -48,11 +48,11 @@ pub(super) fn without_state(request: &Arc<ModelRequest>) -> Arc<ModelRequest> {
 impl AgentState {
     pub(super) fn on_mismatch(
         &mut self,
-        wanted: ProgramRequest,
+        program_request: ProgramRequest,
         request: Blob,
         Mismatch { expected, write }: Mismatch,
     ) {
-        let candidates = match (&self.stage, &wanted) {
+        let candidates = match (&self.stage, &program_request) {
             (AgentStage::Program(running), ProgramRequest::Model(request)) if request.raw.is_some() => {
                 running.machine.calls_before_write()
             }
@@ -85,7 +85,7 @@ impl AgentState {
                 }
             };
             AgentMessage::Compared(Box::new(MismatchReport {
-                request: wanted,
+                request: program_request,
                 difference,
                 write,
                 similar,
@@ -93,20 +93,17 @@ impl AgentState {
         });
     }
 
-    pub(super) fn on_compared(&mut self, compared: MismatchReport) -> Result<(), ActorProcessingErr> {
-        let Some(tool) = compared.write else {
+    pub(super) fn on_compared(&mut self, report: MismatchReport) -> Result<(), ActorProcessingErr> {
+        let Some(tool) = report.write else {
             if let AgentStage::Program(running) = &mut self.stage {
-                running.mismatch = Some(compared.difference);
+                running.mismatch = Some(report.difference);
             }
-            return self.handle_request(compared.request);
+            return self.handle_request(report.request);
         };
         let AgentStage::Program(running) = &mut self.stage else {
             return Ok(());
         };
-        if let Some(known) = compared
-            .similar
-            .and_then(|seq| running.machine.mark_replayed(seq))
-        {
+        if let Some(known) = report.similar.and_then(|seq| running.machine.mark_replayed(seq)) {
             running.remember_reply(&known.answer);
             return self.send_to_program(Some(&known.answer));
         }
@@ -114,7 +111,7 @@ impl AgentState {
         if running.inbox.as_ref().is_some_and(|inbox| inbox.postpone()) {
             return self.send_to_program::<()>(None);
         }
-        self.report_divergence(&tool, &compared.difference)
+        self.report_divergence(&tool, &report.difference)
     }
 
     /// Pauses the job because its task did not repeat a recorded write.

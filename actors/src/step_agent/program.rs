@@ -51,8 +51,8 @@ const NO_OUTPUT_HINT: &str = "if it printed something, flush its stdout; if it w
 
 impl RunningProgram {
     /// Remembers the parts of a model's reply that later requests need.
-    pub(super) fn remember_reply(&mut self, answer: &RuntimeMessage) {
-        let RuntimeMessage::Reply(reply) = answer else {
+    pub(super) fn remember_reply(&mut self, message: &RuntimeMessage) {
+        let RuntimeMessage::Reply(reply) = message else {
             return;
         };
         self.has_reply = true;
@@ -133,8 +133,8 @@ impl AgentState {
         let objections = begin
             .rejected
             .iter()
-            .filter(|flaw| reasons.contains(&flaw.reason));
-        objections.map(|flaw| flaw.detail.clone()).collect()
+            .filter(|error| reasons.contains(&error.reason));
+        objections.map(|error| error.detail.clone()).collect()
     }
 
     /// Sends a text filter its whole input and waits for its whole output.
@@ -156,7 +156,7 @@ impl AgentState {
                 .run_unless_killed(&origin, tokio::time::timeout(time_left, filtering))
                 .await
             {
-                Err(obstacle) => AgentMessage::blocked(obstacle),
+                Err(blocker) => AgentMessage::blocked(blocker),
                 Ok(Ok((written, heard))) => AgentMessage::Filtered {
                     written,
                     heard,
@@ -235,15 +235,15 @@ impl AgentState {
                 bytes,
                 is_last: false,
             };
-            let began = clock.mono();
+            let started = clock.mono();
             let listening = tokio::time::timeout(silence_max.unwrap_or(time_left), process.exchange(told));
             match gate.run_unless_killed(&origin, listening).await {
-                Err(obstacle) => return AgentMessage::blocked(obstacle),
+                Err(blocker) => return AgentMessage::blocked(blocker),
                 Ok(Ok(output)) => {
                     return AgentMessage::ProgramOutput(Box::new(ProgramOutput {
                         process,
                         output,
-                        elapsed: clock.mono().saturating_sub(began),
+                        elapsed: clock.mono().saturating_sub(started),
                     }));
                 }
                 Ok(Err(_)) => {}
@@ -271,12 +271,15 @@ impl AgentState {
         Ok(())
     }
 
-    pub(super) fn on_program_output(&mut self, listened: ProgramOutput) -> Result<(), ActorProcessingErr> {
+    pub(super) fn on_program_output(
+        &mut self,
+        program_output: ProgramOutput,
+    ) -> Result<(), ActorProcessingErr> {
         let ProgramOutput {
             process,
             output,
             elapsed,
-        } = listened;
+        } = program_output;
         let AgentStage::Program(running) = &mut self.stage else {
             return Ok(());
         };
@@ -301,9 +304,9 @@ impl AgentState {
                 return Err(killed_error(&exit));
             }
             ProcessEvent::Ended(exit) => {
-                let flaw = running.rejected.1.first();
-                let why = flaw.map_or_else(String::new, |flaw| {
-                    format!("; its output was rejected: {}", flaw.detail)
+                let error = running.rejected.1.first();
+                let why = error.map_or_else(String::new, |error| {
+                    format!("; its output was rejected: {}", error.detail)
                 });
                 return self.fail(&format!(
                     "it exited before finishing, with {}{why}",
@@ -321,28 +324,28 @@ impl AgentState {
         }
     }
 
-    fn on_program_message(&mut self, word: ProgramMessage) -> Result<(), ActorProcessingErr> {
+    fn on_program_message(&mut self, message: ProgramMessage) -> Result<(), ActorProcessingErr> {
         let AgentStage::Program(running) = &mut self.stage else {
             return Ok(());
         };
         let may_interrupt = matches!(
-            word,
+            message,
             ProgramMessage::Done(_) | ProgramMessage::Progress(_) | ProgramMessage::Fail(_)
         );
         if let Some(open) = running.steps.exclusive.last_mut().filter(|_| !may_interrupt) {
-            if !is_within(word.path(), &open.id) {
+            if !is_within(message.path(), &open.id) {
                 return self.fail("it sent another request before the `done` of an exclusive step");
             }
             open.has_inner_requests = true;
         }
         running.steps.declared = None;
-        if is_check(&word) {
+        if is_check(&message) {
             running.has_started_check = true;
             // The check must not see the lessons that its score evaluates.
             running.given_lessons.clear();
             running.objections.clear();
         }
-        match word {
+        match message {
             ProgramMessage::Ask(question) => {
                 running.steps.within.clone_from(&question.within);
                 self.on_question(*question)
@@ -419,8 +422,8 @@ impl AgentState {
     }
 
     fn on_call(&mut self, call: ToolCallRequest) -> Result<(), ActorProcessingErr> {
-        if let Some(refusal) = self.reject_if_not_offered(&call.name) {
-            return self.send_to_program(Some(&result_message(&refusal)));
+        if let Some(rejection) = self.reject_if_not_offered(&call.name) {
+            return self.send_to_program(Some(&result_message(&rejection)));
         }
         let tool = self.arguments.ports.roles.own_tools().tools.get(&call.name);
         self.handle_request(ProgramRequest::Tool {
@@ -430,20 +433,23 @@ impl AgentState {
     }
 
     /// Replays a request from the journal, or starts it.
-    pub(super) fn handle_request(&mut self, wanted: ProgramRequest) -> Result<(), ActorProcessingErr> {
+    pub(super) fn handle_request(
+        &mut self,
+        program_request: ProgramRequest,
+    ) -> Result<(), ActorProcessingErr> {
         let AgentStage::Program(running) = &mut self.stage else {
             return Ok(());
         };
         // Hashing a long conversation is expensive, and only replay needs the digest.
-        let request = match wanted {
+        let request = match program_request {
             ProgramRequest::Model(_) if !running.machine.has_unreplayed() => Digest::of(&[]),
-            _ => request_blob(&wanted)?.digest(),
+            _ => request_blob(&program_request)?.digest(),
         };
         let recorded = running.machine.recorded_body(request);
-        match running.machine.match_request(&wanted, request) {
+        match running.machine.match_request(&program_request, request) {
             ReplayDecision::Replay(answer) => {
                 running.remember_reply(&answer);
-                if let (ProgramRequest::Model(request), Some(body)) = (&wanted, recorded) {
+                if let (ProgramRequest::Model(request), Some(body)) = (&program_request, recorded) {
                     self.remember_request(body, without_state(request));
                 }
                 self.send_to_program(Some(&answer))
@@ -457,8 +463,8 @@ impl AgentState {
                 self.reserve(&action, is_free)
             }
             ReplayDecision::Mismatch(mismatch) => {
-                let request = request_blob(&wanted)?;
-                self.on_mismatch(wanted, request, mismatch);
+                let request = request_blob(&program_request)?;
+                self.on_mismatch(program_request, request, mismatch);
                 Ok(())
             }
         }
@@ -519,10 +525,10 @@ impl AgentState {
         Ok(())
     }
 
-    fn answer_when_durable(&mut self, step_id: StepId, answer: RuntimeMessage) {
+    fn answer_when_durable(&mut self, step_id: StepId, message: RuntimeMessage) {
         if let AgentStage::Program(running) = &mut self.stage {
-            running.remember_reply(&answer);
-            running.answer = Some((step_id, answer));
+            running.remember_reply(&message);
+            running.answer = Some((step_id, message));
         }
     }
 
@@ -556,18 +562,18 @@ impl AgentState {
         let step_id = running.machine.next_id();
         let lessons = running.proposed_lessons.clone();
         let process = running.process.take();
-        let craft = Arc::clone(&self.arguments.behavior);
+        let behavior = Arc::clone(&self.arguments.behavior);
         let ports = self.arguments.ports.clone();
         let span = self.arguments.span.clone();
         self.spawn(span, async move {
             let work = Digest::of(value.to_string().as_bytes());
-            let composed = match craft.compose_work(&ports, value, (step_id, lessons)).await {
+            let composed = match behavior.compose_work(&ports, value, (step_id, lessons)).await {
                 Ok(news) => {
                     if let Some(process) = process {
                         shut_down(process).await;
                     }
                     return AgentMessage::WorkValidated {
-                        composed: Box::new(Ok(craft.deliver(&ports, news).await)),
+                        composed: Box::new(Ok(behavior.deliver(&ports, news).await)),
                         process: None,
                         work,
                     };
@@ -585,11 +591,11 @@ impl AgentState {
     /// Handles the validation result. A program may resubmit invalid work as many times as a model may.
     pub(super) fn on_work_validated(
         &mut self,
-        composed: ComposeResult,
+        result: ComposeResult,
         process: Option<Box<dyn Process>>,
         work: Digest,
     ) -> Result<(), ActorProcessingErr> {
-        let violations = match composed {
+        let violations = match result {
             Ok(news) => return self.report_final(news),
             Err(violations) => violations,
         };
@@ -603,7 +609,7 @@ impl AgentState {
         running.rejected.0 += 1;
         running.rejected.1.clone_from(&violations);
         if has_ended || running.rejected.0 > rounds {
-            let detail = violations.first().map(|flaw| flaw.detail.clone());
+            let detail = violations.first().map(|violation| violation.detail.clone());
             let detail = detail.unwrap_or_default();
             let detail = running.detail_with_stderr(detail);
             return self.report_final(AgentEvent::Failed {
@@ -614,7 +620,10 @@ impl AgentState {
                 },
             });
         }
-        let reasons: Vec<String> = violations.iter().map(|flaw| flaw.detail.clone()).collect();
+        let reasons: Vec<String> = violations
+            .iter()
+            .map(|violation| violation.detail.clone())
+            .collect();
         if let Some(seen) = running.machine.record_rejection(work, &reasons.join("; ")) {
             return self.fail_with_reason(ReasonCode::Stalled, &seen);
         }
@@ -665,8 +674,8 @@ impl AgentState {
 }
 
 /// Whether a request starts an SDK worker's check step, or resumes a run that has started it.
-fn is_check(word: &ProgramMessage) -> bool {
-    match word {
+fn is_check(message: &ProgramMessage) -> bool {
+    match message {
         ProgramMessage::Step(step) => step.name == CHECK_STEP,
         ProgramMessage::Resume(answered) => answered.requests.iter().any(is_check),
         _ => false,

@@ -107,8 +107,8 @@ impl AgentState {
         {
             return self.reserve(&action, false);
         }
-        if let Err(obstacle) = ports.gate.may_call(&self.arguments.origin, &call.tool) {
-            return self.report_final(AgentEvent::Blocked(obstacle));
+        if let Err(blocker) = ports.gate.may_call(&self.arguments.origin, &call.tool) {
+            return self.report_final(AgentEvent::Blocked(blocker));
         }
         if running.steps.reads.len() >= OPEN_READS_MAX {
             return self.fail(&format!("it has more than {OPEN_READS_MAX} steps open at once"));

@@ -110,8 +110,8 @@ impl AgentState {
         }
         let role = self.arguments.origin.role.as_ref();
         let role = role.and_then(|name| self.arguments.ports.roles.get(name));
-        let usual = role.map(|role| role.spec.settings.or(spec.work.settings()));
-        let mut request = request_from_question(question, spec, usual.unwrap_or_default(), &running.states);
+        let default = role.map(|role| role.spec.settings.or(spec.work.settings()));
+        let mut request = request_from_question(question, spec, default.unwrap_or_default(), &running.states);
         if let Some(schema) = request
             .answer_schema
             .as_ref()
@@ -149,11 +149,11 @@ pub(super) fn question_error(
     ))
 }
 
-/// Converts a question into a request to the job's model. `usual` supplies the settings that the question leaves unset.
+/// Converts a question into a request to the job's model. `default` supplies the settings that the question leaves unset.
 pub(super) fn request_from_question(
     mut question: AskRequest,
     spec: &JobSpec,
-    mut usual: ModelSettings,
+    mut default: ModelSettings,
     states: &[(Vec<RequestedCall>, ProviderState)],
 ) -> ModelRequest {
     let data = json!({ "kind": "question", "question": question.latest_prompt() });
@@ -169,7 +169,7 @@ pub(super) fn request_from_question(
         question.before.push(HistoryMessage::Shown { text, images });
     }
     // A tool choice that the role forces would otherwise apply in every turn of the program's loop.
-    usual.tool_choice.take_if(|_| !question.tools.is_empty());
+    default.tool_choice.take_if(|_| !question.tools.is_empty());
     let settings = ModelSettings {
         reasoning_effort: question.reasoning_effort,
         temperature: question.temperature,
@@ -196,7 +196,7 @@ pub(super) fn request_from_question(
             .answer_tokens_max
             .map_or(limit, |own| own.clamp(1, limit)),
         data,
-        settings: settings.or(usual),
+        settings: settings.or(default),
         raw: None,
         hints,
     }

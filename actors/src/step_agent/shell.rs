@@ -67,18 +67,18 @@ impl Actor for StepAgent {
             call_orders: None,
             stop_waiting: Some(stop_waiting),
         };
-        let craft = Arc::clone(&state.arguments.behavior);
+        let behavior = Arc::clone(&state.arguments.behavior);
         let ports = state.arguments.ports.clone();
         let span = state.arguments.span.clone();
         let origin = Arc::clone(&state.arguments.origin);
         state.spawn(span, async move {
             let beginning = async {
-                if let Some(waiting) = craft.wait_for_worker(&ports, &origin) {
+                if let Some(waiting) = behavior.wait_for_worker(&ports, &origin) {
                     waiting.await?;
                 }
                 ports
                     .gate
-                    .acquire_agent_slot(&origin, craft.needs_slot(&ports))
+                    .acquire_agent_slot(&origin, behavior.needs_slot(&ports))
                     .await
             };
             let begun = tokio::select! {
@@ -89,15 +89,19 @@ impl Actor for StepAgent {
             };
             let turn = match begun {
                 Ok(turn) => turn,
-                Err(obstacle) => return AgentMessage::blocked(obstacle),
+                Err(blocker) => return AgentMessage::blocked(blocker),
             };
             // Preparation must be killable, because it can run programs, such as checks and a plan's tools.
-            match ports.gate.run_unless_killed(&origin, craft.prepare(&ports)).await {
+            match ports
+                .gate
+                .run_unless_killed(&origin, behavior.prepare(&ports))
+                .await
+            {
                 Ok(prepared) => AgentMessage::Prepared {
                     prepared: Box::new(prepared),
                     turn,
                 },
-                Err(obstacle) => AgentMessage::blocked(obstacle),
+                Err(blocker) => AgentMessage::blocked(blocker),
             }
         });
         Ok(state)
@@ -267,7 +271,7 @@ impl AgentState {
     /// Ends the agent because its job is blocked. First records the aborted request, if it may be billed.
     fn on_blocked(
         &mut self,
-        obstacle: Box<Blocker>,
+        blocker: Box<Blocker>,
         lost: Option<(StepId, Option<Box<ModelReply>>)>,
     ) -> Result<(), ActorProcessingErr> {
         match lost {
@@ -275,17 +279,17 @@ impl AgentState {
             Some((step_id, None)) => self.withdraw_call(step_id),
             None => {}
         }
-        self.report_final(AgentEvent::Blocked(obstacle))
+        self.report_final(AgentEvent::Blocked(blocker))
     }
 
     fn on_concluded(
         &mut self,
-        composed: ComposeResult,
+        result: ComposeResult,
         ending: &ReplyEnding,
     ) -> Result<Option<LoopAction>, ActorProcessingErr> {
-        let flaws = match composed {
+        let violations = match result {
             Ok(news) => return self.report_final(news).map(|()| None),
-            Err(flaws) => flaws,
+            Err(violations) => violations,
         };
         // A valid answer counts regardless of why the response ended. An invalid one is requested again only if that
         // may help.
@@ -295,23 +299,26 @@ impl AgentState {
             AgentStage::Preparing | AgentStage::Program(_) => (0, 0),
             AgentStage::Model(machine) => (machine.invalid_answers(), machine.text_calls()),
         };
-        if let Some(failure) = flaws.first().and_then(text_calls::failure) {
+        if let Some(failure) = violations.first().and_then(text_calls::failure) {
             // Retry even if the role allows no revisions, because the model has not answered yet.
             return match cut_off.or((written >= self.arguments.rounds_max.clamp(1, 2)).then_some(failure)) {
                 Some(failure) => self.report_final(AgentEvent::Failed { failure }).map(|()| None),
-                None => Ok(self.advance(LoopInput::InvalidAnswer(flaws))),
+                None => Ok(self.advance(LoopInput::InvalidAnswer(violations))),
             };
         }
         let failure = cut_off.or_else(|| {
             (misfits >= self.arguments.rounds_max).then(|| AgentFailure {
                 reason: ReasonCode::ContractViolation,
-                detail: flaws.first().map(|flaw| flaw.detail.clone()).unwrap_or_default(),
+                detail: violations
+                    .first()
+                    .map(|violation| violation.detail.clone())
+                    .unwrap_or_default(),
                 concerns_job: false,
             })
         });
         match failure {
             Some(failure) => self.report_final(AgentEvent::Failed { failure }).map(|()| None),
-            None => Ok(self.advance(LoopInput::InvalidAnswer(flaws))),
+            None => Ok(self.advance(LoopInput::InvalidAnswer(violations))),
         }
     }
 
@@ -404,12 +411,12 @@ impl AgentState {
     }
 
     fn conclude(&mut self, answer: AgentAnswer) {
-        let craft = Arc::clone(&self.arguments.behavior);
+        let behavior = Arc::clone(&self.arguments.behavior);
         let ports = self.arguments.ports.clone();
         let span = self.arguments.span.clone();
         self.spawn(span, async move {
-            let composed = match craft.compose(&ports, &answer).await {
-                Ok(news) => Ok(craft.deliver(&ports, news).await),
+            let composed = match behavior.compose(&ports, &answer).await {
+                Ok(news) => Ok(behavior.deliver(&ports, news).await),
                 Err(violations) => Err(violations),
             };
             AgentMessage::Concluded {
@@ -420,8 +427,8 @@ impl AgentState {
     }
 
     /// Reports a completed step to the lead, together with the reservation for the next one.
-    fn record(&mut self, taken: CompletedStep) -> Result<(), ActorProcessingErr> {
-        let (next, answer_given, failure) = match taken.next {
+    fn record(&mut self, step: CompletedStep) -> Result<(), ActorProcessingErr> {
+        let (next, answer_given, failure) = match step.next {
             NextAction::Step(next_id, action) => match self.reservation_for(next_id, &action) {
                 Ok(wanted) => (Some(wanted), None, None),
                 Err(failure) => (None, None, Some(failure)),
@@ -429,7 +436,7 @@ impl AgentState {
             NextAction::Conclude(answer) => (None, Some(answer), None),
             NextAction::Stalled(seen) => (None, None, Some(stall::failure(seen))),
         };
-        self.report_step(taken.step_id, taken.seq, &taken.outcome, next)?;
+        self.report_step(step.step_id, step.seq, &step.outcome, next)?;
         if let Some(answer) = answer_given {
             self.conclude(answer);
         }

@@ -53,13 +53,14 @@ impl AgentState {
             AgentStage::Program(running) => running.steps.declared,
             AgentStage::Preparing | AgentStage::Model(_) => None,
         };
-        let refusal = declared_step
+        let rejection = declared_step
             .is_none()
             .then(|| self.reject_if_not_offered(&call.tool))
             .flatten();
-        let is_offered = refusal.is_none() && declared_step.is_none();
+        let is_offered = rejection.is_none() && declared_step.is_none();
         let is_for_lead = is_offered && own.is_none() && LEAD_TOOLS.contains(&call.tool.as_str());
-        let refusal = refusal.or_else(|| (is_of_server && has_answers(&call.args)).then(forged_answer_error));
+        let rejection =
+            rejection.or_else(|| (is_of_server && has_answers(&call.args)).then(forged_answer_error));
         let task_id = self.arguments.key.task_id;
         let span = debug_span!(parent: &self.arguments.span, "execute_tool", %task_id, %step_id, tool_call_id = %call_id, tool = call.tool);
         if let AgentStage::Model(machine) = &self.stage
@@ -76,25 +77,25 @@ impl AgentState {
             return Ok(());
         }
         if is_offered && call.tool == POST_ARTIFACT {
-            let craft = Arc::clone(&self.arguments.behavior);
+            let behavior = Arc::clone(&self.arguments.behavior);
             let answer = AgentAnswer::from_tool_call(step_id, &call);
             self.spawn(span, async move {
-                let output = transcript::validate_answer(&*craft, &ports, &answer).await;
+                let output = transcript::validate_answer(&*behavior, &ports, &answer).await;
                 tool_ended(step_id, output)
             });
             return Ok(());
         }
         let writes = own.is_some_and(|tool| tool.effect.writes())
             || declared_step.is_some_and(|step| step.effect != StepEffect::Read);
-        if is_for_lead && let Err(obstacle) = ports.gate.may_call(&self.arguments.origin, &call.tool) {
-            return self.report_final(AgentEvent::Blocked(obstacle));
+        if is_for_lead && let Err(blocker) = ports.gate.may_call(&self.arguments.origin, &call.tool) {
+            return self.report_final(AgentEvent::Blocked(blocker));
         }
         let caller = ToolCallRunner {
             context: self.tool_context(step_id, call_id),
             origin: Arc::clone(&self.arguments.origin),
             // Drafts and child jobs send no writes, so a hold on effects does not apply to them.
             may_write: writes
-                && refusal.is_none()
+                && rejection.is_none()
                 && !self.arguments.spec.draft
                 && !self.arguments.job_id.is_child(),
             program: declared_step.map(|_| self.myself.clone()),
@@ -106,7 +107,7 @@ impl AgentState {
         if !writes
             && !is_of_server
             && !is_for_lead
-            && refusal.is_none()
+            && rejection.is_none()
             && !caller.ports.rules.may_apply(&call.tool)
         {
             let reading = async move {
@@ -121,7 +122,7 @@ impl AgentState {
             call_id,
             call,
             reason: self.reason().to_owned(),
-            refusal: refusal.map(|refusal| refusal.text),
+            refusal: rejection.map(|rejection| rejection.text),
             question: None,
             declared_step,
             following,

@@ -80,7 +80,7 @@ impl AgentHistory {
 
 /// Replays an agent's history into a step loop that builds its requests with `prompts`.
 pub async fn replay(
-    craft: &dyn Behavior,
+    behavior: &dyn Behavior,
     ports: &AgentPorts,
     past: &AgentHistory,
     prompts: Prompts,
@@ -101,16 +101,16 @@ pub async fn replay(
         }
         let recorded = load_event(ports, step).await?;
         if let RecordedEvent::Tool(_, _, call, output) = &recorded {
-            craft.observe(call, output);
+            behavior.observe(call, output);
         }
         replay.apply(recorded);
         if round_ends {
-            let flaws = past.rejections.get(step.round as usize).cloned();
-            replay.apply(RecordedEvent::Rejected(flaws.unwrap_or_default()));
+            let errors = past.rejections.get(step.round as usize).cloned();
+            replay.apply(RecordedEvent::Rejected(errors.unwrap_or_default()));
         } else if let (Some(answer), true) = (replay.answer(), following.is_some()) {
             // More steps follow this answer in the same round, so it must have violated its contract.
-            let flaws = craft.compose(ports, answer).await.err();
-            replay.apply(RecordedEvent::InvalidAnswer(flaws.unwrap_or_default()));
+            let errors = behavior.compose(ports, answer).await.err();
+            replay.apply(RecordedEvent::InvalidAnswer(errors.unwrap_or_default()));
         }
     }
     Ok(Box::new(replay))
@@ -145,16 +145,16 @@ pub(super) async fn load_blob<T: DeserializeOwned>(
 
 /// Validates an answer posted by a tool call against its contract, and returns the tool output for the model.
 pub(super) async fn validate_answer(
-    craft: &dyn Behavior,
+    behavior: &dyn Behavior,
     ports: &AgentPorts,
     answer: &AgentAnswer,
 ) -> ToolOutput {
-    match craft.compose(ports, answer).await {
+    match behavior.compose(ports, answer).await {
         Ok(_) => ToolOutput::success(ports.roles.versioned_text("accepted for review")),
         Err(violations) => {
             let lines: Vec<String> = violations
                 .iter()
-                .map(|flaw| format!("- {}: {}", flaw.reason, flaw.detail))
+                .map(|error| format!("- {}: {}", error.reason, error.detail))
                 .collect();
             ToolOutput::failure(format!("not accepted:\n{}", lines.join("\n")))
         }

@@ -37,12 +37,12 @@ const SECONDS_MAX: u32 = 60;
 /// Prepares the role's single tool call.
 pub(super) async fn start(
     ports: &AgentPorts,
-    craft: &WorkerBehavior,
+    behavior: &WorkerBehavior,
     role: &Arc<ReadyRole>,
     name: &str,
     material: &PromptMaterial,
 ) -> Result<PreparedWork, AgentFailure> {
-    let task = &craft.task;
+    let task = &behavior.task;
     let tool = ports.tools.iter().find(|tool| tool.name == name);
     let tool = tool.ok_or_else(|| missing_component(role, Some(name)))?;
     let mut made = load_values(ports, &task.node_outputs).await?;
@@ -59,7 +59,7 @@ pub(super) async fn start(
         detail,
         concerns_job: false,
     })?;
-    let mut past = load_replay_log(ports, task, craft).await?;
+    let mut past = load_replay_log(ports, task, behavior).await?;
     // Repeat calls whose outcome is unknown. This is safe because only reads can end that way.
     past.answers
         .retain(|known| !matches!(known.answer, RuntimeMessage::Result { unknown: true, .. }));
@@ -192,8 +192,8 @@ impl SingleCallProgram {
             }
             Ok(RuntimeMessage::Result { ok: true, text, .. }) => ProgramMessage::Finish(text.into()),
             Ok(RuntimeMessage::Result { text, .. }) => failed(text),
-            Ok(RuntimeMessage::Rejected(flaws)) => {
-                let detail = flaws.into_iter().next().map(|flaw| flaw.detail);
+            Ok(RuntimeMessage::Rejected(errors)) => {
+                let detail = errors.into_iter().next().map(|flaw| flaw.detail);
                 failed(detail.unwrap_or_default())
             }
             Ok(RuntimeMessage::Reply(_) | RuntimeMessage::Run { .. }) => {
@@ -205,15 +205,15 @@ impl SingleCallProgram {
 }
 
 impl Process for SingleCallProgram {
-    fn exchange(&mut self, told: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
-        if told.is_last {
+    fn exchange(&mut self, input: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
+        if input.is_last {
             let exit = Exit {
                 code: Some(0),
                 ..Exit::default()
             };
             return Box::pin(std::future::ready(ProcessEvent::Ended(exit)));
         }
-        let (pause, word) = self.respond(&told.bytes);
+        let (pause, word) = self.respond(&input.bytes);
         let line = serde_json::to_vec(&word).expect("words of the protocol are JSON");
         Box::pin(async move {
             tokio::time::sleep(pause).await;

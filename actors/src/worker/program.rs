@@ -33,13 +33,13 @@ use crate::step_agent::{AgentPorts, Behavior as _, POST_ARTIFACT, PreparedWork, 
 /// Starts the program of a role.
 pub(super) async fn start(
     ports: &AgentPorts,
-    craft: &WorkerBehavior,
+    behavior: &WorkerBehavior,
     role: &Arc<ReadyRole>,
     program: &Program,
     material: &PromptMaterial,
 ) -> Result<PreparedWork, AgentFailure> {
-    let task = &craft.task;
-    let past = load_replay_log(ports, task, craft).await?;
+    let task = &behavior.task;
+    let past = load_replay_log(ports, task, behavior).await?;
     let begin = Begin {
         effects: earlier_effects(ports, &task.effects).await?,
         ..begin_message(ports, task, role, program.seconds_max, material)
@@ -74,17 +74,17 @@ pub(super) async fn start(
 /// Prepares the task for the SDK worker that has leased it.
 pub(super) async fn hand_to_worker(
     ports: &AgentPorts,
-    craft: &WorkerBehavior,
+    behavior: &WorkerBehavior,
     role: &Arc<ReadyRole>,
     seconds_max: u32,
     material: &PromptMaterial,
 ) -> Result<PreparedWork, AgentFailure> {
-    let task = &craft.task;
+    let task = &behavior.task;
     let seconds_max = seconds_max.saturating_mul(2_u32.saturating_pow(task.time_pauses));
     let is_call = ports.roles.bundle().name == CALL_BUNDLE;
     // A CLI command may be resuming a job from a daemon or application that has stopped.
     let can_wait = !is_call && task.spec.submitter.is_some();
-    let listener = craft.take_listener().ok_or_else(|| AgentFailure {
+    let listener = behavior.take_listener().ok_or_else(|| AgentFailure {
         reason: ReasonCode::ProgramFailed,
         detail: match (is_call, can_wait) {
             (true, _) => "the client that made the call is gone".to_owned(),
@@ -107,7 +107,7 @@ pub(super) async fn hand_to_worker(
             ..begin_message(ports, task, role, seconds_max, material)
         },
         text: None,
-        past: load_replay_log(ports, task, craft).await?,
+        past: load_replay_log(ports, task, behavior).await?,
         silence_max: None,
     })))
 }
@@ -175,8 +175,8 @@ pub(super) fn begin_message(
         lessons: signal_lines(task.receipt.as_ref(), &ports.roles),
         strategies: chosen_strategies(ports.roles.bundle(), role, task.receipt.as_ref()),
         rejected: {
-            let refused = || task.rejected_work.as_ref().map(|refused| &refused.violations);
-            let last = task.history.rejections.last().or_else(refused);
+            let rejected = || task.rejected_work.as_ref().map(|rejected| &rejected.violations);
+            let last = task.history.rejections.last().or_else(rejected);
             let last = last.into_iter().flatten();
             task.objections.iter().chain(last).cloned().collect()
         },
@@ -243,7 +243,7 @@ struct ReplayKey {
 pub(super) async fn load_replay_log(
     ports: &AgentPorts,
     task: &WorkerTask,
-    craft: &WorkerBehavior,
+    behavior: &WorkerBehavior,
 ) -> Result<ReplayLog, AgentFailure> {
     let mut steps: Vec<_> = task
         .history
@@ -273,7 +273,7 @@ pub(super) async fn load_replay_log(
             StepKind::Tool { call_id: id, .. } => {
                 let output: ToolOutput = load_json(ports, step.answer).await?;
                 let call: ToolCall = load_json(ports, step.request).await?;
-                craft.observe(&call, &output);
+                behavior.observe(&call, &output);
                 let is_replaced = |known: &ReplayEntry| known.request == step.request && is_unknown(known);
                 if output.is_repeat
                     && let Some(place) = answers.iter().rposition(is_replaced)

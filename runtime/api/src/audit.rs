@@ -42,7 +42,7 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const AUDITS_PER_TENANT_MAX: usize = 1;
 
 pub(crate) fn routes() -> Vec<Route> {
-    let under_way = Arc::new(TenantSemaphores::new(AUDITS_PER_TENANT_MAX));
+    let in_flight = Arc::new(TenantSemaphores::new(AUDITS_PER_TENANT_MAX));
     vec![
         Route::get(
             "/v1/audit",
@@ -56,7 +56,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "/v1/audit/journals",
             CallerRole::Operator,
             "Verify journal hash chains and the bodies they reference; for all-tenant callers, also the chain over all journals",
-            move |session: CallerSession, query: InQuery<VerifyJournalsQuery>| verify(Arc::clone(&under_way), session, query),
+            move |session: CallerSession, query: InQuery<VerifyJournalsQuery>| verify(Arc::clone(&in_flight), session, query),
         )
         .query::<VerifyJournalsQuery>()
         .returns::<AuditReport>(),
@@ -75,11 +75,11 @@ async fn audit_log(
 }
 
 async fn verify(
-    under_way: Arc<TenantSemaphores>,
+    in_flight: Arc<TenantSemaphores>,
     session: CallerSession,
     InQuery(query): InQuery<VerifyJournalsQuery>,
 ) -> Result<Response, Problem> {
-    let room = under_way.semaphore(session.caller.tenant.as_ref());
+    let room = in_flight.semaphore(session.caller.tenant.as_ref());
     let Ok(permit) = room.try_acquire_owned() else {
         let message = "you already have an audit in progress; retry when it has finished";
         let busy = Problem(UserError::new(&codes::SERVER_BUSY, message));

@@ -65,8 +65,8 @@ impl Expect {
                 None
             }
         };
-        let mut flaws = (1..).zip(&self.result);
-        flaws.find_map(|(number, condition)| {
+        let mut errors = (1..).zip(&self.result);
+        errors.find_map(|(number, condition)| {
             Some(format!(
                 "`expect.result`, condition {number}: {}",
                 flaw(condition)?
@@ -211,7 +211,7 @@ pub fn result_value(body: &[u8]) -> Value {
 }
 
 /// Returns the expectations that another run of the job should meet.
-fn expectations(spec: &JobSpec, job: &JobRow, result: &Value, told: &EvalJournalScan) -> Expect {
+fn expectations(spec: &JobSpec, job: &JobRow, result: &Value, scan: &EvalJournalScan) -> Expect {
     // An eval runs without the knowledge that the job had, and may score lower as a result.
     let score = job.score.as_ref().filter(|_| !spec.knowledge.used);
     let milli = score.map(|sums| {
@@ -223,7 +223,7 @@ fn expectations(spec: &JobSpec, job: &JobRow, result: &Value, told: &EvalJournal
         score_min: milli
             .and_then(|milli| u16::try_from(milli / 10 * 10).ok())
             .map(Quality),
-        result: conditions(result, job.spent.tokens_out > 0 || told.was_shown_knowledge),
+        result: conditions(result, job.spent.tokens_out > 0 || scan.was_shown_knowledge),
     }
 }
 
@@ -264,9 +264,9 @@ pub fn file_text(spec: &JobSpec, expect: &Expect) -> Result<String, UserError> {
     }
     let written = || -> Result<String, toml::ser::Error> {
         let nothing = serde_json::json!({ "name": "", "goal": "" });
-        let usual: JobSpec =
+        let default: JobSpec =
             serde_json::from_value(nothing).expect("a job needs no more than a name and a goal");
-        let mut job = strip_defaults(toml::Value::try_from(spec)?, &toml::Value::try_from(usual)?);
+        let mut job = strip_defaults(toml::Value::try_from(spec)?, &toml::Value::try_from(default)?);
         let mut node = toml::Table::try_from(PlanNode::new("", NodeKind::Join))?;
         // Every node must state its `kind`, so it has no default.
         node.remove("kind");
@@ -289,25 +289,25 @@ pub fn file_text(spec: &JobSpec, expect: &Expect) -> Result<String, UserError> {
 }
 
 /// Removes the default values from each element of a list.
-fn strip_defaults_in_list(list: Option<&mut toml::Value>, usual: &toml::Value) {
+fn strip_defaults_in_list(list: Option<&mut toml::Value>, default: &toml::Value) {
     for element in list.and_then(toml::Value::as_array_mut).into_iter().flatten() {
         let whole = std::mem::replace(element, toml::Value::Boolean(false));
-        *element = strip_defaults(whole, usual);
+        *element = strip_defaults(whole, default);
     }
 }
 
-/// Recursively removes the entries of a table that equal their counterparts in `usual`.
-fn strip_defaults(value: toml::Value, usual: &toml::Value) -> toml::Value {
+/// Recursively removes the entries of a table that equal their counterparts in `default`.
+fn strip_defaults(value: toml::Value, default: &toml::Value) -> toml::Value {
     let table = match value {
         toml::Value::Table(table) => table,
         other => return other,
     };
     let shorter = table
         .into_iter()
-        .filter_map(|(name, value)| match usual.get(&name) {
+        .filter_map(|(name, value)| match default.get(&name) {
             None => Some((name, value)),
-            Some(usual) if *usual == value => None,
-            Some(usual) => Some((name, strip_defaults(value, usual))),
+            Some(default) if *default == value => None,
+            Some(default) => Some((name, strip_defaults(value, default))),
         });
     toml::Value::Table(shorter.collect())
 }

@@ -132,16 +132,16 @@ impl IdempotencyTracker {
 
     /// Claims a key in memory, or returns the status and the reason for rejecting the request.
     fn claim(&self, key: RequestKey) -> Result<IdempotencyGuard, (StatusCode, &'static str)> {
-        let mut under_way = self.shared.in_flight();
-        let of_tenant = under_way.iter().filter(|other| other.tenant == key.tenant);
-        if under_way.contains(&key) {
+        let mut in_flight = self.shared.in_flight();
+        let of_tenant = in_flight.iter().filter(|other| other.tenant == key.tenant);
+        if in_flight.contains(&key) {
             return Err((StatusCode::CONFLICT, IN_FLIGHT));
         }
         if of_tenant.count() >= IN_FLIGHT_MAX {
             let reason = "as many requests with an idempotency key are under way as there may be at once";
             return Err((StatusCode::TOO_MANY_REQUESTS, reason));
         }
-        under_way.insert(key.clone());
+        in_flight.insert(key.clone());
         let shared = Arc::clone(&self.shared);
         Ok(IdempotencyGuard { shared, key })
     }

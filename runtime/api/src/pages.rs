@@ -13,9 +13,9 @@ use http::StatusCode;
 use crate::problem::Problem;
 use crate::wire::{ListQuery, Page, RowsQuery};
 
-/// Returns the requested page size, or `usual` if there is none. Fails if it is out of range.
-pub(crate) fn page_size(asked: Option<u32>, usual: usize) -> Result<usize, Problem> {
-    let Some(asked) = asked else { return Ok(usual) };
+/// Returns the requested page size, or `default` if there is none. Fails if it is out of range.
+pub(crate) fn page_size(asked: Option<u32>, default: usize) -> Result<usize, Problem> {
+    let Some(asked) = asked else { return Ok(default) };
     let possible = usize::try_from(asked)
         .ok()
         .filter(|asked| (1..=PAGE_ROWS_MAX).contains(asked));

@@ -72,7 +72,7 @@ impl CallerRateLimiter {
         }
         self.callers
             .check_key(caller)
-            .map_err(|refused| refused.wait_time_from(self.callers.clock().now()).as_secs() + 1)
+            .map_err(|rejected| rejected.wait_time_from(self.callers.clock().now()).as_secs() + 1)
     }
 }
 

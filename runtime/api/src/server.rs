@@ -583,11 +583,11 @@ impl HttpBody for BodyWithPermit {
 
 /// Wraps a body so that it ends once its caller no longer authenticates, which cuts off the streams of a revoked or
 /// expired key. Until then, the request holds its permit.
-fn while_authenticated(body: Body, known: AuthenticatedCaller, place: Option<OwnedSemaphorePermit>) -> Body {
+fn while_authenticated(body: Body, caller: AuthenticatedCaller, place: Option<OwnedSemaphorePermit>) -> Body {
     let mut rounds = time::interval(REAUTHENTICATE_INTERVAL);
     // Skip the immediate first tick, because the request was just authenticated.
     rounds.reset();
-    let begin = (body.into_data_stream(), rounds, (known, place));
+    let begin = (body.into_data_stream(), rounds, (caller, place));
     let pieces = stream::unfold(begin, |(mut pieces, mut rounds, held)| async move {
         loop {
             tokio::select! {

@@ -19,16 +19,18 @@ impl BriefLimits {
     /// Reads the limits from a job's params, with defaults for missing ones.
     pub fn from_spec(spec: &JobSpec) -> Self {
         let params = spec.all_params();
-        let usual = Self::default();
-        let limit = |name: &str, usual: u32| {
+        let default = Self::default();
+        let limit = |name: &str, default: u32| {
             let limit = params.get(name).and_then(Value::as_u64);
-            limit.and_then(|limit| u32::try_from(limit).ok()).unwrap_or(usual)
+            limit
+                .and_then(|limit| u32::try_from(limit).ok())
+                .unwrap_or(default)
         };
         Self {
-            sections_max: limit("sections_max", usual.sections_max),
-            claims_max: limit("claims_max", usual.claims_max),
-            claims_per_document_max: limit("claims_per_document_max", usual.claims_per_document_max),
-            words_max: limit("words_max", usual.words_max),
+            sections_max: limit("sections_max", default.sections_max),
+            claims_max: limit("claims_max", default.claims_max),
+            claims_per_document_max: limit("claims_per_document_max", default.claims_per_document_max),
+            words_max: limit("words_max", default.words_max),
         }
     }
 }

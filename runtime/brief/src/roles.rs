@@ -361,10 +361,10 @@ fn fail_if_unfixable(verdict: CheckVerdict) -> Result<CheckVerdict, NativeError>
     });
     match found {
         None => Ok(verdict),
-        Some(flaw) => Err(NativeError::Failure(AgentFailure {
-            reason: flaw.reason,
-            detail: flaw.detail.clone(),
-            concerns_job: flaw.reason == ReasonCode::DescriptorsExhausted,
+        Some(error) => Err(NativeError::Failure(AgentFailure {
+            reason: error.reason,
+            detail: error.detail.clone(),
+            concerns_job: error.reason == ReasonCode::DescriptorsExhausted,
         })),
     }
 }

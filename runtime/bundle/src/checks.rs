@@ -169,19 +169,19 @@ fn collect_quotes<'a>(value: &'a Value, at: &str, found: &mut Vec<ArtifactQuote<
 
 /// Returns the reason why a quotation fails verification, or `None` if it passes.
 fn quote_error(
-    quoted: &ArtifactQuote<'_>,
+    quote: &ArtifactQuote<'_>,
     about: Option<&str>,
     sources: &dyn InputSources,
 ) -> Result<Option<String>, NativeError> {
-    let Some(path) = quoted.path.or(about) else {
+    let Some(path) = quote.path.or(about) else {
         return Ok(Some(
             "expected the document's path in `path` beside it".to_owned(),
         ));
     };
-    if quoted.quote.trim().is_empty() {
+    if quote.quote.trim().is_empty() {
         return Ok(Some("the quotation is empty".to_owned()));
     }
-    match sources.locate(path, quoted.quote) {
+    match sources.locate(path, quote.quote) {
         Ok(Some(_)) => Ok(None),
         Ok(None) => Ok(Some(format!(
             "the quotation must be 8 to 2000 characters copied exactly, and was not found in `{path}`"

@@ -175,8 +175,8 @@ pub struct BashSettings {
 }
 
 /// Parses and validates a bundle's files.
-pub fn read(files: &Files, known: &RuntimeCatalog) -> ParsedBundle {
-    read_with_tools(files, known, &BTreeMap::new())
+pub fn read(files: &Files, catalog: &RuntimeCatalog) -> ParsedBundle {
+    read_with_tools(files, catalog, &BTreeMap::new())
 }
 
 /// Like [`read`], but adds `tools`, unless the files define tools with the same names.
@@ -321,13 +321,13 @@ impl<'a> BundleReader<'a> {
             may,
         }) = manifest.bash
         {
-            let usual = Program::new(vec![BASH.to_owned()]);
-            let seconds_max = seconds_max.unwrap_or(usual.seconds_max);
+            let default = Program::new(vec![BASH.to_owned()]);
+            let seconds_max = seconds_max.unwrap_or(default.seconds_max);
             let program = Program {
                 env,
                 seconds_max,
                 may,
-                ..usual
+                ..default
             };
             self.check_program(line_of(&text, BASH), &program);
             self.parsed.bundle.bash = Some(program);
@@ -335,10 +335,10 @@ impl<'a> BundleReader<'a> {
         // If each role has its own inferred plan, no default is needed: the job chooses one.
         let needs_default = manifest.usual_plan.is_some() || !self.parsed.lines.is_empty();
         let bundle = &mut self.parsed.bundle;
-        let usual = manifest
+        let default = manifest
             .usual_plan
             .unwrap_or_else(|| plans::default_plans(bundle));
-        let unknown: Vec<String> = [&usual.one, &usual.many]
+        let unknown: Vec<String> = [&default.one, &default.many]
             .into_iter()
             .filter(|name| needs_default && !bundle.plans.is_empty() && !bundle.plans.contains_key(*name))
             .cloned()
@@ -347,7 +347,7 @@ impl<'a> BundleReader<'a> {
         bundle.name = manifest.name;
         bundle.version = manifest.version;
         bundle.description = manifest.description;
-        bundle.usual_plan = usual;
+        bundle.usual_plan = default;
         // A role that could not be read is already reported for its file.
         if !has_roles && !self.parsed.is_partial {
             self.error(0, "the bundle has no role", "add `roles/NAME.md`");

@@ -60,11 +60,11 @@ impl FileParseError {
         UserError::new(self.code, format!("{name}:{line}:{column}: {message}"))
     }
 
-    fn at(place: LineColumn, (code, message): (&'static Code, String)) -> Self {
+    fn at(column: LineColumn, (code, message): (&'static Code, String)) -> Self {
         Self {
             code,
-            line: place.line,
-            column: place.column,
+            line: column.line,
+            column: column.column,
             message,
         }
     }

@@ -336,7 +336,7 @@ impl Roles {
             .violations(&self.bundle.tools.get(tool)?.declared(args));
         let details = violations.iter().take(ARGUMENT_VIOLATIONS_MAX);
         let details: Vec<&str> = details
-            .map(|flaw| flaw.detail.trim_start_matches("the answer: "))
+            .map(|error| error.detail.trim_start_matches("the answer: "))
             .collect();
         (!details.is_empty())
             .then(|| self.versioned_text("the arguments do not match the schema: ") + &details.join("; "))

@@ -124,8 +124,8 @@ pub(crate) async fn require_daemon(
     setting: &CommandContext,
     tenant: Option<TenantId>,
 ) -> Result<CallerServices, CommandFailure> {
-    let colony = daemon_services(setting, tenant).await?;
-    colony.ok_or_else(|| {
+    let services = daemon_services(setting, tenant).await?;
+    services.ok_or_else(|| {
         let dir = setting.config.data.dir.display();
         let message = format!("no daemon is running on the data directory `{dir}`");
         UserError::new(&codes::SERVER_AWAY, message).into()
@@ -135,8 +135,8 @@ pub(crate) async fn require_daemon(
 /// Returns read access to jobs: through the daemon if there is one, or else directly from the data directory, even if
 /// another process holds it.
 pub(crate) async fn jobs(setting: &CommandContext) -> Result<Arc<dyn JobReads>, CommandFailure> {
-    if let Some(colony) = daemon_services(setting, None).await? {
-        return Ok(colony.jobs);
+    if let Some(services) = daemon_services(setting, None).await? {
+        return Ok(services.jobs);
     }
     let store = boot::open_read_only(&setting.config)?;
     let data_dir = setting.config.data.dir.clone();
@@ -200,16 +200,16 @@ impl JobBackend {
         let Some(DaemonConnection { client, is_local }) = find_daemon(setting).await? else {
             return Ok(None);
         };
-        let colony = client.services(None);
+        let services = client.services(None);
         let host = if is_local {
             JobHost::LocalDaemon
         } else {
-            JobHost::RemoteDaemon(colony.uploads)
+            JobHost::RemoteDaemon(services.uploads)
         };
         Ok(Some(Self {
-            jobs: colony.jobs,
-            control: colony.control,
-            fleet: Some(colony.fleet),
+            jobs: services.jobs,
+            control: services.control,
+            fleet: Some(services.fleet),
             host,
         }))
     }

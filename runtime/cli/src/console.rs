@@ -78,7 +78,7 @@ impl Console {
         let out: Box<dyn Write> = match CheckedStdout::open() {
             CheckedStdout::Open(out) if json => Box::new(out),
             CheckedStdout::Open(out) => Box::new(anstream::AutoStream::auto(out)),
-            refused @ CheckedStdout::ReadOnly => Box::new(refused),
+            rejected @ CheckedStdout::ReadOnly => Box::new(rejected),
         };
         Self { json, out }
     }
@@ -177,7 +177,7 @@ pub fn raw(bytes: &[u8]) -> Result<(), CommandFailure> {
 pub fn rendered(text: &clap::builder::StyledStr) -> Result<(), CommandFailure> {
     match CheckedStdout::open() {
         CheckedStdout::Open(out) => write!(anstream::AutoStream::auto(out), "{}", text.ansi())?,
-        mut refused @ CheckedStdout::ReadOnly => write!(refused, "{text}")?,
+        mut rejected @ CheckedStdout::ReadOnly => write!(rejected, "{text}")?,
     }
     Ok(())
 }

@@ -222,12 +222,12 @@ impl OutputRecord {
         bundle: &Bundle,
         out: Option<PathBuf>,
     ) -> OutputTarget {
-        let begun = self.folders.iter().rev().find_map(|folder| {
+        let started = self.folders.iter().rev().find_map(|folder| {
             let (_, question) = folder.jobs.iter().find(|(job, _)| *job == job_id)?;
             Some((folder, *question))
         });
         // A job that is not in the record gets a unique hash, so it replaces nothing.
-        let question_hash = begun.map_or_else(|| Digest::of(job_id.as_bytes()), |(_, question)| question);
+        let question_hash = started.map_or_else(|| Digest::of(job_id.as_bytes()), |(_, question)| question);
         let mut target = OutputTarget {
             folder: PathBuf::new(),
             question_hash,
@@ -235,10 +235,10 @@ impl OutputRecord {
             goal: String::new(),
             inputs: Vec::new(),
             file_names: results::possible_names(spec, bundle),
-            chosen_for: (out.is_none() && begun.is_none()).then(|| spec.name.clone()),
+            chosen_for: (out.is_none() && started.is_none()).then(|| spec.name.clone()),
         };
         target.folder = out
-            .or_else(|| begun.map(|(folder, _)| relative_to_current_dir(&folder.path)))
+            .or_else(|| started.map(|(folder, _)| relative_to_current_dir(&folder.path)))
             .unwrap_or_else(|| self.free_folder(&spec.name, &target));
         target
     }

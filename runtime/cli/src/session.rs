@@ -162,7 +162,7 @@ impl<'a> JobSession<'a> {
     /// Runs a new job to its end and returns the exit code.
     pub async fn run(mut self, spec: JobSpec, out: Option<PathBuf>) -> Result<u8, CommandFailure> {
         match self.submit(spec, out).await {
-            Ok(begun) => Box::pin(self.follow(begun)).await,
+            Ok(started) => Box::pin(self.follow(started)).await,
             Err(failure) => self.close_with_error(failure.into_problem()).await,
         }
     }
@@ -278,15 +278,15 @@ impl<'a> JobSession<'a> {
             self.record_start(self.backend.control.fork(parent, request).await?, target, folder)
                 .await
         };
-        let begun = match beginning.await {
-            Ok(begun) => begun,
+        let started = match beginning.await {
+            Ok(started) => started,
             Err(failure) => return self.close_with_error(CommandFailure::into_problem(failure)).await,
         };
-        let Some(row) = self.finish(begun.job_id, begun.from_seq).await? else {
+        let Some(row) = self.finish(started.job_id, started.from_seq).await? else {
             return Ok(crate::os_signals::KILLED_EXIT);
         };
         *comparison = Some(self.backend.jobs.compare([parent, row.job_id]).await?);
-        self.conclude(&row, &begun.target).await
+        self.conclude(&row, &started.target).await
     }
 
     /// Resumes a job and returns the exit code.
@@ -324,13 +324,13 @@ impl<'a> JobSession<'a> {
         };
         match resumed {
             Ok(()) => {
-                let begun = SessionRun {
+                let started = SessionRun {
                     job_id,
                     from_seq: row.seq + 1,
                     target,
                     _folder: folder,
                 };
-                Box::pin(self.follow(begun)).await
+                Box::pin(self.follow(started)).await
             }
             Err(problem) => self.close_with_error(problem).await,
         }
@@ -442,9 +442,9 @@ impl<'a> JobSession<'a> {
         Ok(Some((body, files)))
     }
 
-    async fn follow(mut self, begun: SessionRun) -> Result<u8, CommandFailure> {
-        match self.finish(begun.job_id, begun.from_seq).await? {
-            Some(row) => self.conclude(&row, &begun.target).await,
+    async fn follow(mut self, started: SessionRun) -> Result<u8, CommandFailure> {
+        match self.finish(started.job_id, started.from_seq).await? {
+            Some(row) => self.conclude(&row, &started.target).await,
             None => Ok(crate::os_signals::KILLED_EXIT),
         }
     }

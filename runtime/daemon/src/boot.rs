@@ -197,11 +197,17 @@ pub struct NodeDependencies {
 /// Starts a node on stores that the caller has opened. [`NodeBuilder`](crate::builder::NodeBuilder) also applies holds and budgets.
 pub async fn node(
     config: &Config,
-    ground: NodeDependencies,
+    context: NodeDependencies,
     (policy, node_id): (Arc<dyn Policy>, NodeId),
     open_sources: Option<OpenSources>,
 ) -> Result<Node, UserError> {
-    let arguments = arguments(config, ground, policy, ToolFunctions::new(), lazy_control(config));
+    let arguments = arguments(
+        config,
+        context,
+        policy,
+        ToolFunctions::new(),
+        lazy_control(config),
+    );
     start(NodeArguments {
         node_id,
         open_sources: open_sources.unwrap_or(arguments.open_sources),
@@ -227,10 +233,10 @@ pub async fn check_knowledge(store: &dyn KnowledgeStore) -> Result<(), UserError
 }
 
 /// Builds the arguments for starting a node with the configured policy.
-pub fn node_arguments(config: &Config, ground: NodeDependencies) -> Result<NodeArguments, UserError> {
+pub fn node_arguments(config: &Config, context: NodeDependencies) -> Result<NodeArguments, UserError> {
     Ok(arguments(
         config,
-        ground,
+        context,
         policy(config)?,
         ToolFunctions::new(),
         lazy_control(config),
@@ -239,7 +245,7 @@ pub fn node_arguments(config: &Config, ground: NodeDependencies) -> Result<NodeA
 
 pub(crate) fn arguments(
     config: &Config,
-    ground: NodeDependencies,
+    context: NodeDependencies,
     policy: Arc<dyn Policy>,
     functions: ToolFunctions,
     control: OpenControl,
@@ -253,7 +259,7 @@ pub(crate) fn arguments(
         clock,
         bundles,
         gate,
-    } = ground;
+    } = context;
     let mcp = mcp_client(Arc::clone(&bundles.programs), config, control).with_store(Arc::clone(&store));
     let host = Arc::new(crate::bundles::host(&config.data.dir).with_network(config.network.rules()));
     let own_tools = BundleToolPorts {

@@ -197,15 +197,15 @@ impl<'a> NodeBuilder<'a> {
 
 /// Applies the holds and loads the budgets. Must be called before any job runs.
 async fn load_controls(
-    shares: &GateComponents,
+    components: &GateComponents,
     holds: Vec<Hold>,
     policy: &LivePolicy,
 ) -> Result<(), UserError> {
     for hold in holds {
-        shares.holds.set(hold);
+        components.holds.set(hold);
     }
-    shares.connect_policy(policy);
-    Ok(shares.budgets.open().await?)
+    components.connect_policy(policy);
+    Ok(components.budgets.open().await?)
 }
 
 /// Returns a function that opens the store of MCP server tokens. A trial uses the tokens of the real data directory.

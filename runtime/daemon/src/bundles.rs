@@ -346,9 +346,9 @@ pub(crate) fn open_for(caller: &Caller, name: &str, path: &Path) -> Result<Arc<R
     })
 }
 
-/// Fails with the first of `flaws`, if there are any.
-fn ensure_valid(named: &str, flaws: &[BundleDiagnostic]) -> Result<(), UserError> {
-    let Some((flaw, others)) = flaws.split_first() else {
+/// Fails with the first of `errors`, if there are any.
+fn ensure_valid(named: &str, errors: &[BundleDiagnostic]) -> Result<(), UserError> {
+    let Some((flaw, others)) = errors.split_first() else {
         return Ok(());
     };
     let more = match others.len() {
@@ -390,7 +390,7 @@ pub fn read_servers(path: &Path) -> Result<(ParsedBundle, McpLockFile), UserErro
     let lock = text_file::decode(lock.clone()).unwrap_or_default();
     let mut reading = folder::read(&files, &known_names());
     for list in [&mut reading.flaws, &mut reading.warnings] {
-        list.retain(|flaw| [SERVERS, LOCK].contains(&flaw.file.as_str()));
+        list.retain(|error| [SERVERS, LOCK].contains(&error.file.as_str()));
     }
     ensure_valid(&format!("the bundle `{}`", path.display()), &reading.flaws)?;
     Ok((reading, serde_json::from_str(&lock).unwrap_or_default()))
@@ -444,19 +444,19 @@ fn check_directory_bundle(path: &Path, files: &Files, reading: ParsedBundle) -> 
     reading
 }
 
-fn read_files(files: &Files, known: &RuntimeCatalog) -> ParsedBundle {
-    check_plans(folder::read(files, known))
+fn read_files(files: &Files, catalog: &RuntimeCatalog) -> ParsedBundle {
+    check_plans(folder::read(files, catalog))
 }
 
-fn check_plans(mut reading: ParsedBundle) -> ParsedBundle {
+fn check_plans(mut bundle: ParsedBundle) -> ParsedBundle {
     // Skip this if a role or plan failed to parse, because references to it would be reported as errors too.
-    if !reading.is_partial
-        && let Ok(roles) = Roles::new(Arc::new(reading.bundle.clone()))
+    if !bundle.is_partial
+        && let Ok(roles) = Roles::new(Arc::new(bundle.bundle.clone()))
     {
         let roles = roles.with_node_tools(node_tools());
-        reading.flaws.extend(plan_problems(&roles, &reading.lines));
+        bundle.flaws.extend(plan_problems(&roles, &bundle.lines));
     }
-    reading
+    bundle
 }
 
 /// Returns the tools that are available to every bundle.
@@ -495,24 +495,24 @@ fn plan_problems(roles: &Roles, lines: &BTreeMap<String, BTreeMap<String, usize>
         return Vec::new();
     };
     let all = &roles.bundle().plans;
-    let flaws = all.iter().flat_map(|(name, plan)| {
-        let flaws = if roles.bundle().is_part(name) {
+    let errors = all.iter().flat_map(|(name, plan)| {
+        let errors = if roles.bundle().is_part(name) {
             // The rest is validated as part of the parent plan, which supplies the inputs.
             planner::expand(plan, roles.bundle()).1
         } else {
             planner::validate(plan, &spec, roles, DOCUMENTS)
         };
-        flaws.into_iter().map(move |flaw| {
-            let of_node = flaw.node.and_then(|node| lines.get(name)?.get(&node).copied());
+        errors.into_iter().map(move |error| {
+            let of_node = error.node.and_then(|node| lines.get(name)?.get(&node).copied());
             BundleDiagnostic {
                 file: format!("plans/{name}.toml"),
                 line: of_node.unwrap_or(0),
-                message: flaw.message,
-                remedy: flaw.remedy.to_owned(),
+                message: error.message,
+                remedy: error.remedy.to_owned(),
             }
         })
     });
-    flaws.collect()
+    errors.collect()
 }
 
 /// Decodes a pushed bundle from its stored blob.

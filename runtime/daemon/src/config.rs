@@ -235,8 +235,8 @@ impl Config {
     /// Returns the address of the health and metrics endpoints. They are unauthenticated, so it must be a loopback
     /// address.
     pub fn health_socket(&self) -> Result<SocketAddr, UserError> {
-        let usual = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), HEALTH_PORT);
-        let address = self.telemetry.metrics_socket()?.unwrap_or(usual);
+        let default = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), HEALTH_PORT);
+        let address = self.telemetry.metrics_socket()?.unwrap_or(default);
         if address.ip().is_loopback() {
             return Ok(address);
         }

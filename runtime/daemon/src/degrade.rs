@@ -19,20 +19,20 @@ use crate::gate_config::GateComponents;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Adjusts the tenants' degradation levels for as long as the node runs.
-pub(crate) async fn regulate(serve: LiveConfig, shares: Arc<GateComponents>, clock: Arc<dyn Clock>) {
+pub(crate) async fn regulate(serve: LiveConfig, components: Arc<GateComponents>, clock: Arc<dyn Clock>) {
     let mut rounds = time::interval(SAMPLE_INTERVAL);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut regulators = Regulators::default();
     loop {
         rounds.tick().await;
         let rule = serve.now().degrade.rule();
-        for (tenant, level) in regulators.regulate(&rule, &sample_tenants(&shares), clock.mono()) {
+        for (tenant, level) in regulators.regulate(&rule, &sample_tenants(&components), clock.mono()) {
             warn!(
                 %tenant,
                 level = u8::from(level),
                 "`serve.degrade` changed the degradation level"
             );
-            shares.degradation.set_by_rule(Degradation {
+            components.degradation.set_by_rule(Degradation {
                 scope: WorkScope::Tenant(tenant.clone()),
                 tenant: Some(tenant),
                 level,
@@ -47,13 +47,13 @@ pub(crate) async fn regulate(serve: LiveConfig, shares: Arc<GateComponents>, clo
 
 /// Returns the longest queue wait and the call counts of each tenant that is waiting or has made calls since the last
 /// sample. Resets the call counts.
-fn sample_tenants(shares: &GateComponents) -> BTreeMap<TenantId, LoadSample> {
-    let calls = shares.degradation.take_calls().into_iter();
-    let mut figures: BTreeMap<TenantId, LoadSample> = calls
+fn sample_tenants(components: &GateComponents) -> BTreeMap<TenantId, LoadSample> {
+    let calls = components.degradation.take_calls().into_iter();
+    let mut stats: BTreeMap<TenantId, LoadSample> = calls
         .map(|(tenant, calls)| (tenant, (Duration::ZERO, calls)))
         .collect();
-    for (tenant, wait) in shares.scheduler.longest_waits() {
-        figures.entry(tenant).or_default().0 = wait;
+    for (tenant, wait) in components.scheduler.longest_waits() {
+        stats.entry(tenant).or_default().0 = wait;
     }
-    figures
+    stats
 }

@@ -104,8 +104,8 @@ impl EmbeddingLedger {
             };
             let drawn = timeout(BUDGET_WAIT, accounts.reserve_call(&tenant, model, worst)).await;
             let drawn = drawn.map_err(|_| KnowledgeError::Away)?;
-            draw = Some(drawn.map_err(|obstacle| KnowledgeError::Refused {
-                detail: obstacle.to_string(),
+            draw = Some(drawn.map_err(|blocker| KnowledgeError::Refused {
+                detail: blocker.to_string(),
             })?);
         }
         let (vectors, tokens) = self.client.embed_counted(&texts).await?;

@@ -63,7 +63,7 @@ impl PolicySource {
             .map(|rules| PolicyFile::parse(&rules, Author::Operator));
         let file = file
             .transpose()
-            .map_err(|flaws| invalid(PolicyFileError::summary(origin, &flaws)))?;
+            .map_err(|errors| invalid(PolicyFileError::summary(origin, &errors)))?;
         Ok(PolicySettings {
             file: file.unwrap_or_default(),
             self_approval: self.self_approval,
@@ -105,8 +105,8 @@ pub fn check_bundle(bundle: &Bundle) -> Result<(), UserError> {
     };
     PolicyFile::parse(text, Author::Bundle)
         .map(drop)
-        .map_err(|flaws| {
-            let summary = PolicyFileError::summary(PolicyFile::IN_BUNDLE, &flaws);
+        .map_err(|errors| {
+            let summary = PolicyFileError::summary(PolicyFile::IN_BUNDLE, &errors);
             invalid(format!("the bundle `{}`: {summary}", bundle.name))
         })
 }

@@ -89,9 +89,9 @@ pub fn text(path: &Path, bytes_max: u64) -> Result<String, ReadError> {
     Ok(text_file::decode(bytes(path, bound)?)?)
 }
 
-/// Fails with the code `refused` if the permissions of a key file are too open.
-pub fn ensure_private(key: &Path, refused: &'static Code) -> Result<(), UserError> {
-    let about = fs::metadata(key).map_err(|error| ReadError::from(error).to_user_error(key, refused))?;
+/// Fails with the code `rejected` if the permissions of a key file are too open.
+pub fn ensure_private(key: &Path, rejected: &'static Code) -> Result<(), UserError> {
+    let about = fs::metadata(key).map_err(|error| ReadError::from(error).to_user_error(key, rejected))?;
     let mode = about.permissions().mode() & 0o777;
     if mode & FORBIDDEN_KEY_MODE_BITS == 0 {
         return Ok(());
@@ -100,7 +100,7 @@ pub fn ensure_private(key: &Path, refused: &'static Code) -> Result<(), UserErro
         "invalid mode {mode:o} of the key `{}`: expected 600, or 640 to allow group access; change it with `chmod`",
         key.display()
     );
-    Err(UserError::new(refused, message))
+    Err(UserError::new(rejected, message))
 }
 
 fn read_limited(mut from: impl Read, bound: FileConstraints) -> Result<Vec<u8>, ReadError> {

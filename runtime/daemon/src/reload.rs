@@ -82,13 +82,13 @@ impl SharedSettings {
         })
     }
 
-    /// Publishes a policy, and replaces the `policy.*` keys in `reloaded` with the keys that changed for the cluster.
+    /// Publishes a policy, and replaces the `policy.*` keys in `outcome` with the keys that changed for the cluster.
     async fn publish(
         &self,
         own: PolicySource,
-        mut reloaded: ReloadOutcome,
+        mut outcome: ReloadOutcome,
     ) -> Result<ReloadOutcome, UserError> {
-        reloaded.changed.retain(|key| !key.starts_with("policy."));
+        outcome.changed.retain(|key| !key.starts_with("policy."));
         let changed = self.policy.publish(own).await.map_err(|problem| {
             let message = format!(
                 "the other settings apply, but the policy may not: {}",
@@ -96,8 +96,8 @@ impl SharedSettings {
             );
             UserError::new(problem.code, message)
         })?;
-        reloaded.changed.extend(changed);
-        Ok(reloaded)
+        outcome.changed.extend(changed);
+        Ok(outcome)
     }
 }
 
@@ -278,14 +278,14 @@ impl Reloader {
     }
 
     /// Applies the settings that can change at runtime, or rejects the whole configuration.
-    fn apply(&self, ruled: &mut ActiveConfig, loaded: ReloadedFiles) -> Result<ReloadOutcome, UserError> {
-        let read = &loaded.config;
-        let Some(parts) = &ruled.targets else {
+    fn apply(&self, config: &mut ActiveConfig, files: ReloadedFiles) -> Result<ReloadOutcome, UserError> {
+        let read = &files.config;
+        let Some(parts) = &config.targets else {
             return Err(UserError::new(&codes::SERVER_BUSY, "the daemon is starting"));
         };
         read.health_socket()?;
         let filter = telemetry::filter_of(&read.telemetry, telemetry::DAEMON_LOG)?;
-        let mut next = merge_reloadable(&ruled.config, read);
+        let mut next = merge_reloadable(&config.config, read);
         if parts.local_node.failure().is_some() {
             // The failed stores are reopened as soon as possible, so the new limit needs no restart.
             next.data.journal_bytes_max = read.data.journal_bytes_max;
@@ -301,16 +301,16 @@ impl Reloader {
         if let Err(problem) = policy::write_markers(&next) {
             warn!(%problem, "cannot record whether the daemon has a policy");
         }
-        let has_new_rules = parts.policy.settings().file.digest() != loaded.policy.file.digest();
+        let has_new_rules = parts.policy.settings().file.digest() != files.policy.file.digest();
         match &self.shared {
             Some(shared) => drop(
                 shared
                     .hashes
-                    .send_replace(settings::hashes(&next, loaded.prices.as_ref())),
+                    .send_replace(settings::hashes(&next, files.prices.as_ref())),
             ),
-            None => parts.policy.replace(loaded.policy),
+            None => parts.policy.replace(files.policy),
         }
-        parts.local_node.models.import(loaded.prices);
+        parts.local_node.models.import(files.prices);
         if let Some((embeddings, server)) = renewed {
             embeddings.set_server(server);
         }
@@ -321,10 +321,10 @@ impl Reloader {
         parts.jobs.set_jobs_max(next.serve.jobs_max);
         parts.jobs.resume_held_jobs();
         let mut reloaded = ReloadOutcome {
-            changed: differing_keys(&ruled.config, &next),
+            changed: differing_keys(&config.config, &next),
             needs_restart: differing_keys(&next, read),
         };
-        let renewed = self.certificate.as_ref().zip(loaded.renewal);
+        let renewed = self.certificate.as_ref().zip(files.renewal);
         let is_renewed = renewed.is_some_and(|(certificate, renewal)| certificate.apply(renewal));
         // A file's content may have changed although its path has not.
         for (key, has_changed) in [(POLICY_FILE_KEY, has_new_rules), (TLS_KEY, is_renewed)] {
@@ -332,8 +332,8 @@ impl Reloader {
                 reloaded.changed.push(key.to_owned());
             }
         }
-        ruled.journal_bytes_max = read.data.journal_bytes_max;
-        ruled.config = next;
+        config.journal_bytes_max = read.data.journal_bytes_max;
+        config.config = next;
         Ok(reloaded)
     }
 }

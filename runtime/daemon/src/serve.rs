@@ -231,12 +231,12 @@ impl Daemon {
 /// Waits until a component fails that cannot be restarted in this process, and returns the error. Otherwise the daemon
 /// would continue to run without serving its callers.
 async fn wait_for_fatal_error(
-    ground: &DaemonContext,
+    context: &DaemonContext,
     present: &mut Option<Incarnation>,
     server: &ApiServer,
 ) -> UserError {
     tokio::select! {
-        problem = recovery::restart_on_failure(ground, present) => problem,
+        problem = recovery::restart_on_failure(context, present) => problem,
         () = server.listeners_stopped() => {
             let message = "no longer accepting connections because a listener panicked repeatedly; see the log for the location";
             UserError::new(&codes::DEFECT, message)
@@ -279,7 +279,7 @@ async fn open_port(serve: &ServeConfig) -> Result<Option<BoundPort>, UserError> 
 /// Creates the first admin key if needed, and starts serving the Unix socket and the TCP port.
 async fn listen(
     config: &Config,
-    ground: &DaemonContext,
+    context: &DaemonContext,
     port: Option<BoundPort>,
     metrics: MetricsRenderer,
     before_serving: impl FnOnce(),
@@ -287,11 +287,14 @@ async fn listen(
     let (listener, socket) = sockets::listen_for_owner(&config.data.dir)?;
     // The key's location is reported only once, so create it when nothing else can make the start fail.
     let given = keys::admin_key_file();
-    let admin_key = ground.keys.bootstrap(&ground.data_dir, given.as_deref()).await?;
+    let admin_key = context
+        .keys
+        .bootstrap(&context.data_dir, given.as_deref())
+        .await?;
     let mut listeners = vec![Listener::Unix(listener)];
     let mut http = None;
     if let Some((listener, address)) = port {
-        listeners.push(match &ground.certificate {
+        listeners.push(match &context.certificate {
             Some(certificate) => Listener::Tls(listener, certificate.tls.clone()),
             None => Listener::Tcp(listener),
         });
@@ -305,24 +308,24 @@ async fn listen(
              is low; raise it with `ulimit -n`"
         ));
     }
-    let live = ground.live.clone();
+    let live = context.live.clone();
     let arguments = ServerArguments {
-        services: Arc::new(ground.gate.clone()),
-        identities: Arc::new(ground.identities.clone()),
+        services: Arc::new(context.gate.clone()),
+        identities: Arc::new(context.identities.clone()),
         responses: Arc::new(IdempotentResponses::new(
-            Arc::clone(&ground.control) as _,
-            ground.keys.peers(),
-            Arc::clone(&ground.clock),
+            Arc::clone(&context.control) as _,
+            context.keys.peers(),
+            Arc::clone(&context.clock),
         )),
         metrics,
         mcp: boot::mcp::respond,
-        fronts: front_handlers::build(ground),
+        fronts: front_handlers::build(context),
         request_rate: Arc::new(move || live.now().requests_per_second_max),
         limits: ServerLimits {
             connections_max,
             ..ServerLimits::default()
         },
-        clock: Arc::clone(&ground.clock),
+        clock: Arc::clone(&context.clock),
     };
     before_serving();
     Ok(ActiveListeners {
@@ -335,8 +338,8 @@ async fn listen(
 
 /// Returns the address with any free port, as a fallback if another daemon on this machine uses the default port. A
 /// configured port never falls back, because clients rely on it.
-const fn any_port(usual: SocketAddr) -> SocketAddr {
-    SocketAddr::new(usual.ip(), 0)
+const fn any_port(default: SocketAddr) -> SocketAddr {
+    SocketAddr::new(default.ip(), 0)
 }
 
 /// Returns a warning for each configured folder or bundle that is currently unavailable. This does not prevent startup,

@@ -87,9 +87,9 @@ fn with_current_crate_names(filter: &str) -> String {
     }
 }
 
-/// Returns the configured log filter, or else the default `usual`.
-pub fn filter_of(config: &TelemetryConfig, usual: &str) -> Result<EnvFilter, UserError> {
-    let log = config.log.as_deref().unwrap_or(usual);
+/// Returns the configured log filter, or else the default `default`.
+pub fn filter_of(config: &TelemetryConfig, default: &str) -> Result<EnvFilter, UserError> {
+    let log = config.log.as_deref().unwrap_or(default);
     let filter = EnvFilter::try_new(with_current_crate_names(log)).map_err(|error| {
         let message = format!("invalid log filter `{log}`: {error}");
         UserError::new(&codes::SPEC_VALUE, message)

@@ -14,7 +14,7 @@ pub(super) fn find(mut file: impl Read, needle: &[u8], takes: &mut dyn FnMut(u64
     let mut window: Vec<u8> = Vec::with_capacity(WINDOW_BYTES + needle.len());
     let mut base = 0;
     let mut from = 0;
-    let mut refused = 0;
+    let mut rejected = 0;
     loop {
         let read = file.by_ref().take(WINDOW_BYTES as u64).read_to_end(&mut window)?;
         let is_last = read == 0;
@@ -27,8 +27,8 @@ pub(super) fn find(mut file: impl Read, needle: &[u8], takes: &mut dyn FnMut(u64
                 return Ok(());
             }
             from = at + 1;
-            refused += 1;
-            if refused == REJECTED_MAX {
+            rejected += 1;
+            if rejected == REJECTED_MAX {
                 return Ok(());
             }
         }

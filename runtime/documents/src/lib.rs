@@ -261,17 +261,17 @@ impl FolderSources {
         Ok(Box::new(file))
     }
 
-    /// Returns the header of the table row at `place`, if any.
+    /// Returns the header of the table row at `range`, if any.
     fn table_header_at(
         &self,
         path: &str,
         scan: &DocumentScan,
-        place: SourceRange,
+        range: SourceRange,
     ) -> Result<Option<String>, SourceError> {
-        let page = self.render_segment(path, scan, &scan.segments[scan.segment_at(place.start)])?;
+        let page = self.render_segment(path, scan, &scan.segments[scan.segment_at(range.start)])?;
         let renderings = page.renderings.iter();
         let mut passages = renderings.flat_map(|rendering| passages_of(path, &page.decoded, rendering));
-        let row = passages.find(|passage| passage.start < place.end && place.start < passage.end);
+        let row = passages.find(|passage| passage.start < range.end && range.start < passage.end);
         Ok(row.and_then(|row| row.structure.header.filter(|header| *header != row.text)))
     }
 
@@ -534,19 +534,19 @@ impl InputSources for FolderSources {
         }))
     }
 
-    fn provenance(&self, path: &str, place: SourceRange) -> Result<Provenance, SourceError> {
+    fn provenance(&self, path: &str, range: SourceRange) -> Result<Provenance, SourceError> {
         let ScanOutcome::Document(scan) = self.scan_cached(path)? else {
             return Ok(Provenance::default());
         };
         let mut provenance = Provenance {
-            header: self.table_header_at(path, &scan, place)?,
+            header: self.table_header_at(path, &scan, range)?,
             ..Provenance::default()
         };
         if let Some((extraction, spooled)) = self.extraction.as_ref().zip(scan.spooled.as_ref()) {
             let failed = |error| source_error(path, &error);
             let locations = extraction.locations(spooled).map_err(failed)?;
             let text = |start| extraction.text(spooled, start);
-            provenance.location = location::describe(&locations, place, text).map_err(failed)?;
+            provenance.location = location::describe(&locations, range, text).map_err(failed)?;
             provenance.extracted = Some(TextRef::new(path, spooled.digest));
         }
         Ok(provenance)
@@ -569,7 +569,7 @@ fn read_at_most(path: &str, content: impl Read, bytes_max: u64) -> Result<Vec<u8
     Ok(bytes)
 }
 
-fn passages_of(path: &str, decoded: &DecodedRange, rendering: &RenderedBlock) -> Vec<Passage> {
+fn passages_of(path: &str, decoded: &DecodedRange, block: &RenderedBlock) -> Vec<Passage> {
     let passage = |(text, range): (&str, TextRange)| {
         let SourceRange { start, end } = file_range(decoded, range);
         Passage {
@@ -577,11 +577,11 @@ fn passages_of(path: &str, decoded: &DecodedRange, rendering: &RenderedBlock) ->
             start,
             end,
             text: text.to_owned(),
-            heading: rendering.heading.as_deref().map(str::to_owned),
-            structure: rendering.structure(),
+            heading: block.heading.as_deref().map(str::to_owned),
+            structure: block.structure(),
         }
     };
-    rendering.split_passages().into_iter().map(passage).collect()
+    block.split_passages().into_iter().map(passage).collect()
 }
 
 fn file_range(decoded: &DecodedRange, (start, end): TextRange) -> SourceRange {

@@ -9,10 +9,10 @@ use anthill_contracts::ports::extractor::{DocumentPart, Location};
 /// offset.
 pub(super) fn describe<R: Read>(
     locations: &[Location],
-    place: SourceRange,
+    range: SourceRange,
     text: impl Fn(u64) -> R,
 ) -> io::Result<Option<String>> {
-    let last_byte = place.end.saturating_sub(1).max(place.start);
+    let last_byte = range.end.saturating_sub(1).max(range.start);
     let point = |offset: u64, edge: RangeEdge| {
         let before = &locations[..locations.partition_point(|location| location.start <= offset)];
         let Some(Location { start, part }) = before.last() else {
@@ -20,7 +20,7 @@ pub(super) fn describe<R: Read>(
         };
         DocumentPoint::locate(part, text(*start).take(offset - start + 1), edge)
     };
-    let first = point(place.start, RangeEdge::First)?;
+    let first = point(range.start, RangeEdge::First)?;
     let last = point(last_byte, RangeEdge::Last)?;
     Ok(match (first, last) {
         (Some(first), Some(last)) => Some(first.range_name(&last)),

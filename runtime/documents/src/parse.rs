@@ -189,10 +189,10 @@ fn parse_as(
 fn parse_prose(
     text: &str,
     dialect: prose::ProseDialect,
-    inside: Option<&OpenConstruct>,
+    construct: Option<&OpenConstruct>,
     page: &mut PassageWriter,
 ) -> Option<OpenConstruct> {
-    let open = match inside {
+    let open = match construct {
         Some(OpenConstruct::Prose(block)) => Some(block.clone()),
         _ => None,
     };

@@ -188,18 +188,25 @@ impl QuoteSearcher {
             .get_or_init(|| Haystack::new(&FoldedText::new(&self.text)))
     }
 
-    fn raw_range(&self, found: QuotationMatch) -> TextRange {
-        let length = self.text[found.last..].chars().next().map_or(0, char::len_utf8);
+    fn raw_range(&self, quotation_match: QuotationMatch) -> TextRange {
+        let length = self.text[quotation_match.last..]
+            .chars()
+            .next()
+            .map_or(0, char::len_utf8);
         (
-            self.start_offset + found.first,
-            self.start_offset + found.last + length,
+            self.start_offset + quotation_match.first,
+            self.start_offset + quotation_match.last + length,
         )
     }
 
     /// Returns the source range of a match in the rendered text, or `None` if it spans passages that are too far apart.
-    fn rendered_match_range(&self, found: QuotationMatch, wanted: &Quotation<'_>) -> Option<TextRange> {
-        let (first, from) = self.block_at(found.first)?;
-        let (last, until) = self.block_at(found.last)?;
+    fn rendered_match_range(
+        &self,
+        quotation_match: QuotationMatch,
+        wanted: &Quotation<'_>,
+    ) -> Option<TextRange> {
+        let (first, from) = self.block_at(quotation_match.first)?;
+        let (last, until) = self.block_at(quotation_match.last)?;
         let start = self.renderings[first].char_range(from).0;
         let end = self.renderings[last].char_range(until).1;
         let is_close = first == last || end.saturating_sub(start) <= match_bytes_max(wanted);
@@ -207,9 +214,9 @@ impl QuoteSearcher {
     }
 
     /// Returns the source range of a match, widened to include the inline markup around its words.
-    fn widened_range(&self, found: QuotationMatch) -> Option<TextRange> {
-        let (first, from) = self.block_at(found.first)?;
-        let (last, until) = self.block_at(found.last)?;
+    fn widened_range(&self, quotation_match: QuotationMatch) -> Option<TextRange> {
+        let (first, from) = self.block_at(quotation_match.first)?;
+        let (last, until) = self.block_at(quotation_match.last)?;
         if first == last {
             return Some(self.renderings[first].range_with_markup(from, until));
         }

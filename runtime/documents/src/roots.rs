@@ -287,12 +287,12 @@ impl InputRoot {
         }
     }
 
-    fn walk(&self, own: &Arc<GeneratedPaths>, walked: &mut WalkResult) -> Result<(), SourceError> {
+    fn walk(&self, own: &Arc<GeneratedPaths>, result: &mut WalkResult) -> Result<(), SourceError> {
         if let Some(file) = &self.file {
             if own.excludes(&self.base, &self.base.join(file)) {
-                walked.skip(self.labelled_path(file), SkipReason::OwnOutput);
+                result.skip(self.labelled_path(file), SkipReason::OwnOutput);
             } else if self.filter.selects_file(file) {
-                walked.files.push(self.labelled_path(file));
+                result.files.push(self.labelled_path(file));
             }
             return Ok(());
         }
@@ -301,12 +301,12 @@ impl InputRoot {
                 .label
                 .clone()
                 .unwrap_or_else(|| self.base.display().to_string());
-            walked.skip(name, SkipReason::OwnOutput);
+            result.skip(name, SkipReason::OwnOutput);
             return Ok(());
         }
         let mut starts = vec![self.base.clone()];
         while let Some(start) = starts.pop() {
-            starts.extend(self.walk_from(&start, own, walked)?);
+            starts.extend(self.walk_from(&start, own, result)?);
         }
         Ok(())
     }
@@ -316,7 +316,7 @@ impl InputRoot {
         &self,
         start: &Path,
         own: &Arc<GeneratedPaths>,
-        walked: &mut WalkResult,
+        result: &mut WalkResult,
     ) -> Result<Vec<PathBuf>, SourceError> {
         let mut linked = Vec::new();
         let filter = self.filter.clone();
@@ -340,10 +340,10 @@ impl InputRoot {
         for entry in walk {
             match entry {
                 Ok(entry) if entry.depth() == 0 => {}
-                Ok(entry) => linked.extend(self.record_entry(&entry, walked)),
-                Err(error) => self.record_error(&error, walked)?,
+                Ok(entry) => linked.extend(self.record_entry(&entry, result)),
+                Err(error) => self.record_error(&error, result)?,
             }
-            if walked.files.len() + walked.skipped.len() > FILES_MAX {
+            if result.files.len() + result.skipped.len() > FILES_MAX {
                 let detail =
                     format!("it contains more than {FILES_MAX} files; narrow it with include or exclude");
                 return Err(unreadable(&self.base.display().to_string(), &detail));
@@ -352,7 +352,7 @@ impl InputRoot {
         let left = std::mem::take(&mut *left.lock().unwrap_or_else(PoisonError::into_inner));
         for path in left {
             let below = path.strip_prefix(&self.base).unwrap_or(&path);
-            walked.skip(
+            result.skip(
                 self.labelled_path(&below.to_string_lossy()),
                 SkipReason::OwnOutput,
             );
@@ -361,7 +361,7 @@ impl InputRoot {
     }
 
     /// Records a file. If the entry is a link to a volume directory, returns its path instead.
-    fn record_entry(&self, entry: &ignore::DirEntry, walked: &mut WalkResult) -> Option<PathBuf> {
+    fn record_entry(&self, entry: &ignore::DirEntry, result: &mut WalkResult) -> Option<PathBuf> {
         let below = entry.path().strip_prefix(&self.base).ok()?;
         let name = to_slash_path(below);
         let mut kind = entry.file_type()?;
@@ -377,18 +377,18 @@ impl InputRoot {
             return None;
         }
         match name.map(|name| self.labelled_path(&name)) {
-            None => walked.skip(
+            None => result.skip(
                 self.labelled_path(&below.to_string_lossy()),
                 SkipReason::PathNotUtf8,
             ),
-            Some(path) if kind.is_symlink() => walked.skip(path, SkipReason::SymbolicLink),
-            Some(path) if kind.is_file() => walked.files.push(path),
-            Some(path) => walked.skip(path, SkipReason::NotAFile),
+            Some(path) if kind.is_symlink() => result.skip(path, SkipReason::SymbolicLink),
+            Some(path) if kind.is_file() => result.files.push(path),
+            Some(path) => result.skip(path, SkipReason::NotAFile),
         }
         None
     }
 
-    fn record_error(&self, error: &ignore::Error, walked: &mut WalkResult) -> Result<(), SourceError> {
+    fn record_error(&self, error: &ignore::Error, result: &mut WalkResult) -> Result<(), SourceError> {
         let path = failed_path(error).unwrap_or(&self.base);
         if error.io_error().is_some_and(|error| is_out_of_descriptors(error)) {
             return Err(SourceError::DescriptorsExhausted {
@@ -400,7 +400,7 @@ impl InputRoot {
                 Err(unreadable(&self.base.display().to_string(), &error.to_string()))
             }
             Ok(below) => {
-                walked.skip(
+                result.skip(
                     self.labelled_path(&below.to_string_lossy()),
                     SkipReason::Unreadable,
                 );

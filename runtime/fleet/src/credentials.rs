@@ -346,7 +346,7 @@ impl Credentials {
     pub(crate) fn reissue(&self, certificate: &[u8]) -> Result<Vec<u8>, String> {
         let authority = self.require_authority().map_err(|problem| problem.message)?;
         let known = self.identity().authority_key.verify_certificate(certificate);
-        let about = known.map_err(|flaw| describe_certificate_error(&flaw))?;
+        let about = known.map_err(|error| describe_certificate_error(&error))?;
         if self.records().rejects(&about) {
             return Err(describe_certificate_error(&CertificateError::Revoked));
         }
@@ -365,7 +365,7 @@ impl Credentials {
     pub(crate) fn renew(&self, certificate: &[u8]) -> Result<(), String> {
         let own = self.identity();
         let read = own.authority_key.verify_certificate(certificate);
-        let about = read.map_err(|flaw| describe_certificate_error(&flaw))?;
+        let about = read.map_err(|error| describe_certificate_error(&error))?;
         if (about.node, about.key) != (own.info.node, own.info.key) {
             return Err("the new certificate is for another node".to_owned());
         }
@@ -484,7 +484,7 @@ impl Signatures for Credentials {
 impl CertificateStore for Credentials {
     fn learn(&self, certificate: &[u8]) -> Result<CertificateInfo, String> {
         let read = self.identity().authority_key.verify_certificate(certificate);
-        let about = read.map_err(|flaw| describe_certificate_error(&flaw))?;
+        let about = read.map_err(|error| describe_certificate_error(&error))?;
         self.records().add_certificate(about.clone());
         Ok(about)
     }

@@ -363,8 +363,8 @@ fn request_frame(question: PeerQuestion, within: Duration) -> impl FnOnce(u64) -
     }
 }
 
-async fn await_response(asked: PendingResponse, within: Duration) -> Result<LinkFrame, PeerRequestError> {
-    match time::timeout(within, asked?).await {
+async fn await_response(response: PendingResponse, within: Duration) -> Result<LinkFrame, PeerRequestError> {
+    match time::timeout(within, response?).await {
         Ok(Ok(LinkFrame::Nack { problem, .. })) => Err(PeerRequestError::Rejected(problem)),
         Ok(Ok(frame)) => Ok(frame),
         Ok(Err(_)) => Err(PeerRequestError::Unreachable),
@@ -829,11 +829,11 @@ impl FrameDispatcher {
             self.outbox.push(&LinkFrame::Nack { number, problem });
             return;
         }
-        let desk = Arc::clone(&self.shared.handler);
+        let service = Arc::clone(&self.shared.handler);
         let outbox = self.outbox.clone();
         let node = self.node;
         self.handlers.spawn(async move {
-            let answer = time::timeout(within.min(HANDLER_TIMEOUT), desk.answer(node, question)).await;
+            let answer = time::timeout(within.min(HANDLER_TIMEOUT), service.answer(node, question)).await;
             let frame = match answer.unwrap_or_else(|_| Err("the request timed out".to_owned())) {
                 Ok(answer) => LinkFrame::Response { number, answer },
                 Err(problem) => LinkFrame::Nack { number, problem },
@@ -862,10 +862,10 @@ fn should_log_rejection(
 ) -> bool {
     told.retain(|_, at| now.saturating_sub(*at) < REJECTION_LOG_INTERVAL);
     // Ignore digits, because times and numbers differ between attempts.
-    let refusal = (from, why.replace(|letter: char| letter.is_ascii_digit(), ""));
-    let is_news = told.len() < LOGGED_REJECTIONS_MAX && !told.contains_key(&refusal);
+    let rejection = (from, why.replace(|letter: char| letter.is_ascii_digit(), ""));
+    let is_news = told.len() < LOGGED_REJECTIONS_MAX && !told.contains_key(&rejection);
     if is_news {
-        told.insert(refusal, now);
+        told.insert(rejection, now);
     }
     is_news
 }

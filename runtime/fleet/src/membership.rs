@@ -292,20 +292,20 @@ impl Membership {
             pinged_at: now,
             expires_at,
         };
-        let refusal = self.rejection_reason(&link);
+        let rejection = self.rejection_reason(&link);
         for seed in &mut self.seeds {
             if link.dialled.as_ref() == Some(&seed.address) {
                 seed.node = Some(node);
-                if refusal.is_none() {
+                if rejection.is_none() {
                     seed.problem = None;
                 }
             }
         }
-        if let (Some(OTHER_NODE), Some(address)) = (refusal, &link.dialled) {
+        if let (Some(OTHER_NODE), Some(address)) = (rejection, &link.dialled) {
             self.record_problem(address, OTHER_NODE);
         }
         self.links.insert(id, link);
-        if let Some(why) = refusal {
+        if let Some(why) = rejection {
             self.close(id, why, now);
         } else {
             if class == LinkClass::Control {

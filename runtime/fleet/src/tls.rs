@@ -240,10 +240,10 @@ pub(crate) fn server_config(
     Ok(config)
 }
 
-/// Builds the client configuration for a protocol. `shown` is `None` for a joining node.
+/// Builds the client configuration for a protocol. `identity` is `None` for a joining node.
 pub(crate) fn client_config(
     trust: TrustAnchor,
-    shown: Option<TlsIdentity>,
+    identity: Option<TlsIdentity>,
     protocol: &[u8],
     clock: Arc<dyn Clock>,
 ) -> Result<ClientConfig, Error> {
@@ -254,7 +254,7 @@ pub(crate) fn client_config(
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
-    let mut config = match shown {
+    let mut config = match identity {
         Some((chain, key)) => builder.with_client_auth_cert(chain, key)?,
         None => builder.with_no_client_auth(),
     };
@@ -296,8 +296,8 @@ fn tls_error(error: &io::Error) -> Option<&Error> {
 }
 
 /// Describes an error in the peer's certificate.
-pub(crate) fn describe_certificate_error(flaw: &CertificateError) -> String {
-    match flaw {
+pub(crate) fn describe_certificate_error(error: &CertificateError) -> String {
+    match error {
         CertificateError::NotValidYetContext { time, not_before } => format!(
             "the other node's certificate is not valid until {}, and this node's time is {}",
             to_timestamp(*not_before),

@@ -470,8 +470,8 @@ impl Gossip {
         }
         let reading = match MessageReader::new(bytes) {
             Ok(reading) => reading,
-            Err(flaw) => {
-                self.count_skipped(flaw, &mut output);
+            Err(error) => {
+                self.count_skipped(error, &mut output);
                 return output;
             }
         };
@@ -479,8 +479,8 @@ impl Gossip {
         let common: Vec<OriginStream> = mine.keys().copied().collect();
         let (theirs, given) = match (reading.decode_versions(&mine), reading.decode_facts(&common)) {
             (Ok(theirs), Ok(given)) => (theirs, given),
-            (Err(flaw), _) | (_, Err(flaw)) => {
-                self.count_skipped(flaw, &mut output);
+            (Err(error), _) | (_, Err(error)) => {
+                self.count_skipped(error, &mut output);
                 return output;
             }
         };
@@ -513,8 +513,8 @@ impl Gossip {
     }
 
     /// Counts a skipped message. A message from a newer version does not count as rejected.
-    fn count_skipped(&mut self, flaw: FactDecodeError, output: &mut GossipOutput) {
-        if flaw == FactDecodeError::NewerVersion {
+    fn count_skipped(&mut self, error: FactDecodeError, output: &mut GossipOutput) {
+        if error == FactDecodeError::NewerVersion {
             self.stats.unknown += 1;
         } else {
             self.stats.rejected_messages += 1;
@@ -597,8 +597,8 @@ impl Gossip {
             .min(self.config.peer_bytes.saturating_sub(spent))
     }
 
-    fn send(&mut self, output: &mut GossipOutput, to: u64, writing: MessageWriter) {
-        let bytes = writing.finish();
+    fn send(&mut self, output: &mut GossipOutput, to: u64, writer: MessageWriter) {
+        let bytes = writer.finish();
         self.stats.bytes_sent += bytes.len() as u64;
         *self.sent_this_round.entry(to).or_default() += bytes.len();
         output.messages.push(GossipMessage { to, bytes });
@@ -704,7 +704,7 @@ impl Gossip {
     /// Appends the facts that a peer with the given versions lacks. Returns whether anything was appended.
     fn append_missing(
         &mut self,
-        writing: &mut MessageWriter,
+        writer: &mut MessageWriter,
         replica: &Replica,
         peer: &GossipPeer,
         theirs: &VersionVector,
@@ -747,7 +747,7 @@ impl Gossip {
             return false;
         }
         self.stats.facts_sent += packer.count() as u64;
-        writing.write_facts(&pieces, packer, &common);
+        writer.write_facts(&pieces, packer, &common);
         true
     }
 
@@ -818,12 +818,12 @@ impl Gossip {
         peer: &GossipPeer,
         mine: &VersionVector,
         pieces: Vec<MessageSpan>,
-        checked: &VerifiedBatch,
+        batch: &VerifiedBatch,
     ) -> Vec<VersionSpan> {
-        let unproven: BTreeSet<OriginStream> = checked.rejected.iter().map(|(stream, _)| *stream).collect();
+        let unproven: BTreeSet<OriginStream> = batch.rejected.iter().map(|(stream, _)| *stream).collect();
         let mut spans = Vec::new();
         for MessageSpan { span, is_partial } in pieces {
-            if checked.deferred.contains(&span.stream) {
+            if batch.deferred.contains(&span.stream) {
                 continue;
             }
             self.unproven.record(peer.node, mine, span, &unproven);
@@ -850,8 +850,8 @@ impl Gossip {
         }
     }
 
-    fn record_rejected(&mut self, checked: &VerifiedBatch, by_rule: usize, output: &mut GossipOutput) {
-        let unproven = checked.rejected.iter().map(|(_, why)| *why);
+    fn record_rejected(&mut self, batch: &VerifiedBatch, by_rule: usize, output: &mut GossipOutput) {
+        let unproven = batch.rejected.iter().map(|(_, why)| *why);
         for why in unproven.chain(std::iter::repeat_n(GossipRejection::Rule, by_rule)) {
             self.stats.rejected_facts += 1;
             output.count_rejected(why, 1);
@@ -862,17 +862,17 @@ impl Gossip {
     fn revoke_equivocators(
         &self,
         exchange: &mut dyn FactExchange,
-        received: &mut MergeReport,
+        report: &mut MergeReport,
         contradictions: &BTreeMap<FactOrigin, EquivocationProof>,
         now: u64,
     ) {
         if self.signer.is_some() {
-            received
+            report
                 .equivocators
                 .retain(|origin| contradictions.contains_key(origin));
         }
         let own = &self.config.me.tenants;
-        for origin in &received.equivocators {
+        for origin in &report.equivocators {
             // Never write as a tenant that this node does not serve, or its peers would send it all of that tenant's
             // facts.
             let tenant = own.get(&origin.tenant).or_else(|| own.first());
@@ -882,7 +882,7 @@ impl Gossip {
             if let (Some(signer), Some(contradiction)) = (&self.signer, contradictions.get(origin)) {
                 exchange.store_proof(&tomb, signer.prove_equivocation(&tomb, contradiction));
             }
-            received.written.push(tomb);
+            report.written.push(tomb);
         }
     }
 

@@ -108,9 +108,9 @@ pub async fn serve_stdio(connect: Connect, paths: Paths) -> Result<(), UserError
 }
 
 /// Responds to one HTTP request of an authenticated caller. There are no sessions, so any node can take any request.
-pub fn respond(colony: CallerServices, request: Request) -> BoxFuture<'static, Response> {
+pub fn respond(services: CallerServices, request: Request) -> BoxFuture<'static, Response> {
     let server = McpServerHandler {
-        connect: Arc::new(move || Box::pin(ready(Ok(colony.clone())))),
+        connect: Arc::new(move || Box::pin(ready(Ok(services.clone())))),
         paths: Paths::Listed,
     };
     // Any `Host` is accepted, because a page that uses DNS rebinding to reach this address has no API key.

@@ -145,12 +145,12 @@ fn submission(job: NewJob, paths: Paths) -> Result<Submission, UserError> {
     })
 }
 
-async fn result(colony: &CallerServices, job_id: JobId) -> Result<Value, UserError> {
-    let job = colony.jobs.show(job_id).await?.row;
+async fn result(services: &CallerServices, job_id: JobId) -> Result<Value, UserError> {
+    let job = services.jobs.show(job_id).await?.row;
     let Some(output) = job.output else {
         return Ok(json!({ "status": job.status, "detail": job.detail, "result": null }));
     };
-    let body = colony.jobs.body(job_id, output).await?;
+    let body = services.jobs.body(job_id, output).await?;
     let text = String::from_utf8_lossy(body.bytes());
     let end = text.floor_char_boundary(RESULT_BYTES_MAX);
     Ok(json!({ "status": job.status, "result": &text[..end], "truncated": end < text.len() }))

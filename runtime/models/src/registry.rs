@@ -342,10 +342,10 @@ impl Registry {
 
     fn scripted_provider(
         &self,
-        known: &mut RegistryState,
+        state: &mut RegistryState,
         model: &ModelName,
     ) -> Result<Arc<dyn ModelProvider>, ModelError> {
-        let RegistryState { config, built, .. } = known;
+        let RegistryState { config, built, .. } = state;
         if let Some(provider) = built.scripts.get(model.name()) {
             return Ok(Arc::clone(provider));
         }

@@ -124,13 +124,13 @@ impl ProgramHost {
         mut command: Command,
         name: &str,
         may: &Permits,
-        places: &ProgramPaths<'_>,
+        paths: &ProgramPaths<'_>,
     ) -> io::Result<(SpawnedChild, Option<Insider>)> {
         let sandbox = self.sandbox()?;
         let runtime = Handle::current();
         let outside = self.reaper.shell_pid().filter(|_| sandbox.restricts_signals());
         let name = name.to_owned();
-        sandbox.run_confined(may, places, move |spawner| {
+        sandbox.run_confined(may, paths, move |spawner| {
             let spawned = {
                 let _within = runtime.enter();
                 spawner.spawn(&mut command, &name)?

@@ -204,7 +204,7 @@ impl ProgramHost {
         }
     }
 
-    fn command(&self, program: &Program, path: &Path, places: &ProgramPaths<'_>) -> Command {
+    fn command(&self, program: &Program, path: &Path, paths: &ProgramPaths<'_>) -> Command {
         let (name, arguments) = program
             .argv
             .split_first()
@@ -230,9 +230,9 @@ impl ProgramHost {
             .envs(versions.map(|folder| ("ASDF_DATA_DIR", folder)))
             .envs((!reads_git_config).then_some(("GIT_CONFIG_NOSYSTEM", "1")))
             .envs([GIT_SETTINGS])
-            .envs(SCRATCH_VARIABLES.map(|name| (name, places.scratch)))
-            .envs(places.workspace.map(|directory| (workspace::VARIABLE, directory)))
-            .current_dir(places.bundle)
+            .envs(SCRATCH_VARIABLES.map(|name| (name, paths.scratch)))
+            .envs(paths.workspace.map(|directory| (workspace::VARIABLE, directory)))
+            .current_dir(paths.bundle)
             .process_group(0)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

@@ -148,7 +148,7 @@ pub(crate) fn set_endpoint_env(command: &mut Command) {
         .env("OPENAI_AGENTS_DISABLE_TRACING", "1");
 }
 
-async fn serve(listener: TcpListener, reach: Arc<ProxyAccess>) {
+async fn serve(listener: TcpListener, access: Arc<ProxyAccess>) {
     let clients = stream::unfold(listener, |listener| async {
         loop {
             match listener.accept().await {
@@ -157,7 +157,7 @@ async fn serve(listener: TcpListener, reach: Arc<ProxyAccess>) {
             }
         }
     });
-    let serving = |client| serve_client(client, Arc::clone(&reach));
+    let serving = |client| serve_client(client, Arc::clone(&access));
     clients.for_each_concurrent(CONNECTIONS_MAX, serving).await;
 }
 
@@ -198,13 +198,13 @@ async fn serve_client(client: TcpStream, reach: Arc<ProxyAccess>) {
 
 async fn respond(
     mut request: Request<Incoming>,
-    reach: &ProxyAccess,
+    access: &ProxyAccess,
     transfers: &mpsc::Sender<Transfer>,
 ) -> Result<Reply, ProxyRejection> {
-    let url = target::allowed_origin(request.method(), request.uri(), &reach.hosts, &reach.rules)?;
+    let url = target::allowed_origin(request.method(), request.uri(), &access.hosts, &access.rules)?;
     let failed = |error: &dyn std::fmt::Display| ProxyRejection::unreachable(&url, error);
     let slot = transfers.reserve().await.map_err(|error| failed(&error))?;
-    let connecting = timeout(TIMEOUT, target::connect(&url, &reach.rules)).await;
+    let connecting = timeout(TIMEOUT, target::connect(&url, &access.rules)).await;
     let server = connecting.map_err(|_| failed(&"timed out"))??;
     // If the program or this process is killed, the kernel must discard unsent data instead of delivering it later.
     set_socket_linger(&server, Some(Duration::ZERO)).map_err(|error| failed(&error))?;

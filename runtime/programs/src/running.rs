@@ -452,9 +452,9 @@ pub(crate) fn limit(program: Pid, may: &Permits) {
 const fn limit(_: Pid, _: &Permits) {}
 
 impl Process for SandboxedProcess {
-    fn exchange(&mut self, told: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
-        self.pending_input.bytes.extend_from_slice(&told.bytes);
-        self.pending_input.is_last |= told.is_last;
+    fn exchange(&mut self, input: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
+        self.pending_input.bytes.extend_from_slice(&input.bytes);
+        self.pending_input.is_last |= input.is_last;
         Box::pin(async {
             let heard = self.next_output().await;
             if let ProcessEvent::Line(line) = &heard {

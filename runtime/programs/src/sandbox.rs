@@ -317,21 +317,21 @@ impl Sandbox {
     pub(crate) fn run_confined<T: Send + 'static, Then: FnOnce()>(
         &self,
         may: &Permits,
-        places: &ProgramPaths<'_>,
+        paths: &ProgramPaths<'_>,
         start: impl FnOnce(Spawner) -> io::Result<(T, Then)> + Send + 'static,
     ) -> io::Result<T> {
         self.check_writable(&may.write)?;
-        let grants = self.grants(may, places);
-        let launcher = self.narrowing_launcher(may, places, &grants);
-        let rules = self.build_ruleset(may, places, &grants);
+        let grants = self.grants(may, paths);
+        let launcher = self.narrowing_launcher(may, paths, &grants);
+        let rules = self.build_ruleset(may, paths, &grants);
         let mut rules = rules.map_err(|error| sandbox_error(&error))?;
         let has_host_list = has_host_list(may);
         // A starter's filter would forbid creating the namespace.
         let threads = (!has_host_list).then(|| self.starter(may)).transpose()?;
         let is_filtered = threads.is_none_or(Starter::is_filtered);
-        let own = [places.scratch]
+        let own = [paths.scratch]
             .into_iter()
-            .chain(places.workspace)
+            .chain(paths.workspace)
             .map(Path::to_owned);
         let writable = own.chain(may.write.iter().cloned()).collect();
         let may = may.clone();
@@ -394,7 +394,7 @@ impl Sandbox {
     }
 
     /// Collects the paths that the program may read because of its permits, its runtime and its location.
-    fn grants(&self, may: &Permits, places: &ProgramPaths<'_>) -> Grants {
+    fn grants(&self, may: &Permits, paths: &ProgramPaths<'_>) -> Grants {
         let mut grants = Grants::default();
         // `/proc/self` resolves to this process, whose environment contains secrets.
         let own = fs::canonicalize("/proc/self").ok();
@@ -420,7 +420,7 @@ impl Sandbox {
         // A script may start the interpreter of an environment that `may.read` names.
         let environments = may.read.iter().filter(|place| runtimes::is_environment(place));
         let interpreters: Vec<PathBuf> = environments.map(|root| root.join("bin/python")).collect();
-        for executable in places.executables.iter().chain(&interpreters) {
+        for executable in paths.executables.iter().chain(&interpreters) {
             grants.reads_own_process |= own_process::is_needed_by(executable);
             for root in runtimes::roots(executable, home) {
                 // The hidden directory contains bundle files, uploads and programs' output, none of which is trusted as
@@ -438,7 +438,7 @@ impl Sandbox {
                 .listed
                 .extend(listed.filter(|place| !place.starts_with(&self.hidden)));
         }
-        grants.read.extend(inherited(places.bundle));
+        grants.read.extend(inherited(paths.bundle));
         grants
     }
 
@@ -454,15 +454,13 @@ impl Sandbox {
     fn narrowing_launcher(
         &self,
         may: &Permits,
-        places: &ProgramPaths<'_>,
+        paths: &ProgramPaths<'_>,
         grants: &Grants,
     ) -> Option<Launcher> {
         if !grants.reads_own_process || self.landlock == ABI::Unsupported {
             return None;
         }
-        let own = [places.bundle, places.scratch]
-            .into_iter()
-            .chain(places.workspace);
+        let own = [paths.bundle, paths.scratch].into_iter().chain(paths.workspace);
         let own: Vec<PathBuf> = own.map(Path::to_owned).collect();
         let all = [&self.base_paths[..], &grants.read, &grants.listed, &own].concat();
         Some(Launcher::new(may, self.landlock)?.narrowing(all))
@@ -472,7 +470,7 @@ impl Sandbox {
     fn build_ruleset(
         &self,
         may: &Permits,
-        places: &ProgramPaths<'_>,
+        paths: &ProgramPaths<'_>,
         grants: &Grants,
     ) -> Result<RulesetCreated, RulesetError> {
         let mut rules = empty_ruleset(&may.network)?;
@@ -489,14 +487,14 @@ impl Sandbox {
         // A device node created by root would give access to any disk and to the machine's memory.
         let devices = AccessFs::MakeChar | AccessFs::MakeBlock;
         let own = [
-            open_for_rule(places.bundle, read_access(places.bundle)),
-            open_for_rule(places.scratch, AccessFs::from_all(TARGET_ABI) & !devices),
+            open_for_rule(paths.bundle, read_access(paths.bundle)),
+            open_for_rule(paths.scratch, AccessFs::from_all(TARGET_ABI) & !devices),
         ];
         let written = may
             .write
             .iter()
             .map(PathBuf::as_path)
-            .chain(places.workspace)
+            .chain(paths.workspace)
             .filter_map(|path| open_for_rule(path, AccessFs::from_all(TARGET_ABI) & !devices));
         for (path, reach) in read.chain(listed).chain(written).chain(own.into_iter().flatten()) {
             rules = rules.add_rule(PathBeneath::new(path, reach))?;
@@ -581,8 +579,8 @@ fn read_access(path: &Path) -> FsAccess {
 }
 
 /// Opens `path` for use in a rule, or returns `None` if it cannot be opened.
-fn open_for_rule(path: &Path, reach: FsAccess) -> Option<(PathFd, FsAccess)> {
-    PathFd::new(path).ok().map(|path| (path, reach))
+fn open_for_rule(path: &Path, access: FsAccess) -> Option<(PathFd, FsAccess)> {
+    PathFd::new(path).ok().map(|path| (path, access))
 }
 
 /// Detects the kernel's Landlock ABI by restricting a temporary thread.

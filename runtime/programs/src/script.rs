@@ -27,10 +27,10 @@ impl ScriptInfo {
     /// Inspects an executable file, or the file in `operand` if the executable is a shell. `find` searches `PATH`.
     pub(crate) fn inspect(executable: &Path, operand: Option<&[u8]>, find: impl Fn(&str) -> PathBuf) -> Self {
         if is_shell(executable) {
-            let flaw = operand.filter(|text| first_line(text).ends_with(b"\r"));
+            let error = operand.filter(|text| first_line(text).ends_with(b"\r"));
             return Self {
                 interpreter: None,
-                problem: flaw.map(|_| CRLF.to_owned()),
+                problem: error.map(|_| CRLF.to_owned()),
             };
         }
         let mut head = Vec::new();
@@ -77,10 +77,10 @@ impl ScriptInfo {
         }
     }
 
-    const fn with_problem(flaw: String) -> Self {
+    const fn with_problem(error: String) -> Self {
         Self {
             interpreter: None,
-            problem: Some(flaw),
+            problem: Some(error),
         }
     }
 }

@@ -388,16 +388,16 @@ pub(crate) fn resident_bytes(processes: &[ProcessStat]) -> u64 {
 
 /// Describes the first exceeded limit, if any. `exactly` measures the memory precisely, and is called only if the quick
 /// estimate exceeds the limit.
-fn exceeded_limit(taken: ProgramUsage, may: &Permits, exactly: impl FnOnce() -> u64) -> Option<String> {
+fn exceeded_limit(usage: ProgramUsage, may: &Permits, exactly: impl FnOnce() -> u64) -> Option<String> {
     let memory_max = u64::from(may.memory_mib) * MIB;
-    if taken.threads > may.processes.into() {
+    if usage.threads > may.processes.into() {
         return Some(format!("more than {} processes and threads", may.processes));
     }
-    if taken.cpu_ticks > u64::from(may.cpu_seconds) * clock_ticks_per_second() {
+    if usage.cpu_ticks > u64::from(may.cpu_seconds) * clock_ticks_per_second() {
         return Some(format!("more than {} s of CPU time", may.cpu_seconds));
     }
     // The quick estimate counts shared pages once per process.
-    (taken.memory > memory_max && exactly() > memory_max)
+    (usage.memory > memory_max && exactly() > memory_max)
         .then(|| format!("more than {} MiB of memory", may.memory_mib))
 }
 

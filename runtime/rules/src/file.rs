@@ -128,8 +128,8 @@ impl Author {
 
 impl PolicyFileError {
     /// Describes the first error of a file in one line, and counts the others.
-    pub fn summary(file: impl fmt::Display, flaws: &[Self]) -> String {
-        match flaws {
+    pub fn summary(file: impl fmt::Display, errors: &[Self]) -> String {
+        match errors {
             [] => file.to_string(),
             [only] => format!("{file}:{only}"),
             [first, others @ ..] => format!("{file}:{first} (and {} more)", others.len()),

@@ -90,10 +90,10 @@ impl Regulators {
     pub fn regulate(
         &mut self,
         rule: &DegradeRule,
-        figures: &BTreeMap<TenantId, LoadSample>,
+        stats: &BTreeMap<TenantId, LoadSample>,
         now: Duration,
     ) -> Vec<(TenantId, DegradationLevel)> {
-        for tenant in figures.keys() {
+        for tenant in stats.keys() {
             if self.0.len() < Self::TENANTS_MAX {
                 self.0.entry(tenant.clone()).or_default();
             }
@@ -101,7 +101,7 @@ impl Regulators {
         let mut changed = Vec::new();
         self.0.retain(|tenant, regulator| {
             let before = regulator.level;
-            let own = figures.get(tenant).copied().unwrap_or_default();
+            let own = stats.get(tenant).copied().unwrap_or_default();
             let level = regulator.regulate(rule, own, now);
             if level != before {
                 changed.push((tenant.clone(), level));

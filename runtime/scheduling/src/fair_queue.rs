@@ -406,15 +406,15 @@ impl<W> FairQueue<W> {
 
     /// Grants waiting requests until no more can use a free slot.
     fn grant_waiting(&mut self, now: Duration) -> Vec<(SlotRequest, W)> {
-        let mut begun = Vec::new();
+        let mut started = Vec::new();
         while let Some((id, group)) = self.next_grantable(now)
             && let Some((claim, waiter)) = self.update_tenant(&id, now, |tenant| tenant.pop(&group))
         {
             self.force_acquire(&claim, now);
-            begun.push((claim, waiter));
+            started.push((claim, waiter));
         }
         self.update_scarcity(now);
-        begun
+        started
     }
 
     /// Returns the [next](Self::next_tenant) tenant if a slot is free, or else the first tenant that may use a spare slot.
@@ -607,14 +607,14 @@ impl<W> FairQueueTenant<W> {
     }
 
     /// Returns the group of the tenant's first request that no tenant or scope limit blocks.
-    fn first_eligible(&self, room: &SlotUsage) -> Option<Vec<WorkScope>> {
+    fn first_eligible(&self, usage: &SlotUsage) -> Option<Vec<WorkScope>> {
         if self.is_at_limit() {
             return None;
         }
         let open = self
             .groups
             .iter()
-            .filter(|(scopes, _)| room.has_capacity_for(scopes));
+            .filter(|(scopes, _)| usage.has_capacity_for(scopes));
         let first = open.min_by_key(|(_, waiting)| waiting.keys().next().copied());
         first.map(|(scopes, _)| scopes.clone())
     }

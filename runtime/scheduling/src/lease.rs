@@ -14,13 +14,13 @@ use anthill_contracts::ports::cluster::{ClusterPollResult, Departure, NodeCard, 
 const INTERVAL: Duration = Duration::from_millis(300);
 
 /// Returns the control version of a cluster.
-pub fn control_version(polled: &ClusterPollResult) -> u64 {
-    polled.versions.values().copied().max().unwrap_or_default()
+pub fn control_version(result: &ClusterPollResult) -> u64 {
+    result.versions.values().copied().max().unwrap_or_default()
 }
 
 /// Whether every node has applied a control version or departed. A node that joins later applies it before it trusts its lease.
-pub fn is_applied_everywhere(polled: &ClusterPollResult, version: u64) -> bool {
-    control_version(polled) >= version && polled.nodes.iter().all(|node| node.applied >= version)
+pub fn is_applied_everywhere(result: &ClusterPollResult, version: u64) -> bool {
+    control_version(result) >= version && result.nodes.iter().all(|node| node.applied >= version)
 }
 
 /// A successful poll and its result.

@@ -306,10 +306,10 @@ fn excess_cost(job: RolloutTally, before: RolloutTally, discount: f64) -> Option
         (job.tokens, before.tokens)
     };
     let successes = before.jobs - before.failures;
-    let usual = (total > 0 && successes > 0).then(|| total as f64 / successes as f64)?;
+    let default = (total > 0 && successes > 0).then(|| total as f64 / successes as f64)?;
     // Cap a job at four times the typical cost, so that one outlier cannot decide the test.
     let count = job.jobs.max(1) as f64;
-    Some(((cost as f64 / count / discount / usual).min(4.0) + job.failures as f64 / count) / 5.0)
+    Some(((cost as f64 / count / discount / default).min(4.0) + job.failures as f64 / count) / 5.0)
 }
 
 #[cfg(test)]

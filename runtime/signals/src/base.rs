@@ -96,8 +96,8 @@ pub struct KnowledgeBase {
 
 impl KnowledgeBase {
     /// Opens a knowledge base from its stored facts.
-    pub fn open(opening: KnowledgeInit) -> Self {
-        Self::from_store(FactStore::open(opening))
+    pub fn open(init: KnowledgeInit) -> Self {
+        Self::from_store(FactStore::open(init))
     }
 
     /// Returns a copy from which reports can be computed elsewhere. It shares signals and indexes with this base, and
@@ -199,11 +199,11 @@ impl KnowledgeBase {
     pub fn revoke(
         &mut self,
         what: &Revocation,
-        why: TombstoneReason,
+        reason: TombstoneReason,
         tenant: u128,
         now: u64,
     ) -> RevocationResult {
-        let mut revoked = self.store.revoke(what, why, tenant, now);
+        let mut revoked = self.store.revoke(what, reason, tenant, now);
         revoked.facts.extend(self.erase_inherited_tasks(now));
         self.views.clear();
         revoked
@@ -235,13 +235,13 @@ impl KnowledgeBase {
     }
 
     /// Issues the receipt for a decision, which was made on the live knowledge or on the job's snapshot.
-    fn issue_receipt(&mut self, asked: &RecallRequest, decided: RecallDecision, now: u64) -> Receipt {
+    fn issue_receipt(&mut self, asked: &RecallRequest, decision: RecallDecision, now: u64) -> Receipt {
         let RecallDecision {
             bundle,
             mut exposures,
             choice,
             routed,
-        } = decided;
+        } = decision;
         self.count_recall(&choice);
         for place in &choice.selected {
             let known = &choice.considered[*place];

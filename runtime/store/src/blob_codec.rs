@@ -36,13 +36,13 @@ pub fn check_length(bytes: usize) -> Result<(), StoreError> {
 pub fn decode_blob(
     digest: Digest,
     stored: Vec<u8>,
-    packing: BlobEncoding,
+    encoding: BlobEncoding,
     bytes: usize,
 ) -> Result<Blob, StoreError> {
     if bytes > BLOB_BYTES_MAX {
         return Err(corrupt_blob(digest, "length exceeds the limit"));
     }
-    let plain = match packing {
+    let plain = match encoding {
         BlobEncoding::Plain => stored,
         BlobEncoding::Zstd => zstd::bulk::decompress(&stored, bytes)
             .map_err(|error| corrupt_blob(digest, &error.to_string()))?,

@@ -350,8 +350,8 @@ impl SqliteStore {
         run_blocking(move || prepare(&folder, &append)).await
     }
 
-    async fn write(&self, work: WriteOp) -> Result<WriteAck, StoreError> {
-        self.writable()?.writer.submit(work).await
+    async fn write(&self, op: WriteOp) -> Result<WriteAck, StoreError> {
+        self.writable()?.writer.submit(op).await
     }
 
     /// Records costs that belong to no job, in the table for the costs of removed jobs.
@@ -383,9 +383,9 @@ impl SqliteStore {
     }
 
     /// Waits for the projector, if there is one, and returns whether the projections are known to be current.
-    async fn wait_for_projector(&self, wanted: ReadScope) -> ProjectionStatus {
+    async fn wait_for_projector(&self, scope: ReadScope) -> ProjectionStatus {
         let caught_up = match &self.writable {
-            Some(owner) => owner.inbox.wait_until_current(wanted).await,
+            Some(owner) => owner.inbox.wait_until_current(scope).await,
             None => false,
         };
         if caught_up {

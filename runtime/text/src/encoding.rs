@@ -196,11 +196,11 @@ struct OffsetTableBuilder {
 
 impl OffsetTableBuilder {
     fn add(&mut self, text_width: usize, source_width: usize) {
-        let goes_on = self
+        let continues = self
             .runs
             .last()
             .is_some_and(|last| last.text_width == text_width && last.source_width == source_width);
-        if !goes_on {
+        if !continues {
             self.runs.push(WidthRun {
                 text_offset: self.text,
                 source_offset: self.bytes,

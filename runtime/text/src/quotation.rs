@@ -236,8 +236,8 @@ impl Haystack {
         let is_line_end = |there: &FoldedChar, here: &FoldedChar| {
             there.character == LINE_END_HYPHEN && here.character == '-'
         };
-        let goes_on = |pair: &(&FoldedChar, &FoldedChar)| alike(pair) || is_line_end(pair.0, pair.1);
-        let trail = self.chars[end..].iter().zip(behind).take_while(goes_on).count();
+        let continues = |pair: &(&FoldedChar, &FoldedChar)| alike(pair) || is_line_end(pair.0, pair.1);
+        let trail = self.chars[end..].iter().zip(behind).take_while(continues).count();
         let until = end + trail;
         let until = until - self.chars[end..until].iter().rev().take_while(is_white).count();
         let until = until + self.rest_of_word(until, quotation);

@@ -26,8 +26,8 @@ pub fn split(text: &str) -> Vec<(usize, &str)> {
     let mut start = 0;
     for end in unicode_boundaries(text) {
         let so_far = &text[start..end];
-        let goes_on = ends_in_abbreviation(so_far) || starts_lowercase(&text[end..]);
-        if end < text.len() && goes_on && !so_far.ends_with('\n') {
+        let continues = ends_in_abbreviation(so_far) || starts_lowercase(&text[end..]);
+        if end < text.len() && continues && !so_far.ends_with('\n') {
             continue;
         }
         push_spaced(&mut sentences, text, start..end);

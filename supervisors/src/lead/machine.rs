@@ -529,16 +529,16 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    fn use_listing(&mut self, listed: InputListing) {
-        self.inputs.document_count = Some(listed.documents);
+    fn use_listing(&mut self, listing: InputListing) {
+        self.inputs.document_count = Some(listing.documents);
         self.inputs.is_listing_requested = false;
         if std::mem::take(&mut self.inputs.retries_unread) && self.state == LeadState::Working {
             match self.journal.job.table() {
                 Some(_) => self.retry_rows(None),
-                None => self.invalidator().retry_unread(&listed.items),
+                None => self.invalidator().retry_unread(&listing.items),
             }
         }
-        self.inputs.listing = Some(listed);
+        self.inputs.listing = Some(listing);
         match self.journal.job.plan {
             Some(_) => self.advance_nodes(),
             None if self.state == LeadState::Working => self.make_plan(),

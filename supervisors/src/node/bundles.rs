@@ -60,13 +60,13 @@ impl PreparedBundle {
 impl BundleCache {
     /// Creates a cache that contains only the default bundle.
     pub(crate) fn new(ports: &BundlePorts, tools: Arc<[ToolSpec]>) -> Result<Self, UserError> {
-        let usual = PreparedBundle {
+        let default = PreparedBundle {
             body: serialize_bundle(&ports.usual)?,
             roles: build_roles(ports.usual.clone(), ProgramFiles::default(), &tools)?,
         };
         Ok(Self {
             open: Arc::clone(&ports.open),
-            default_bundle: Arc::new(usual),
+            default_bundle: Arc::new(default),
             tools,
             cached: Arc::default(),
         })
@@ -125,11 +125,11 @@ impl BundleCache {
     }
 
     /// Caches a bundle, and returns `spec` with a reference to it by content address.
-    pub(crate) fn bind_to_spec(&self, spec: JobSpec, kept: &PreparedBundle) -> Arc<JobSpec> {
-        let address = kept.body.digest();
-        self.cache(address, &kept.roles);
+    pub(crate) fn bind_to_spec(&self, spec: JobSpec, prepared_bundle: &PreparedBundle) -> Arc<JobSpec> {
+        let address = prepared_bundle.body.digest();
+        self.cache(address, &prepared_bundle.roles);
         let bundle = BundleRef::Kept {
-            name: kept.roles.bundle().name.clone(),
+            name: prepared_bundle.roles.bundle().name.clone(),
             address,
         };
         Arc::new(JobSpec {

@@ -231,9 +231,9 @@ impl CallRun {
                 self.journal.fail(reason, detail).await?;
                 error
             }
-            Err(PlainCallError::Blocked(obstacle)) => {
-                let error = blocker_error(&obstacle);
-                self.journal.cancel(Some(obstacle)).await?;
+            Err(PlainCallError::Blocked(blocker)) => {
+                let error = blocker_error(&blocker);
+                self.journal.cancel(Some(blocker)).await?;
                 error
             }
         };
@@ -250,12 +250,12 @@ fn client_gone() -> PlainCallError {
 }
 
 /// Converts a blocker into an error for the client, without the advice on resuming the job.
-fn blocker_error(obstacle: &Blocker) -> UserError {
-    let message = obstacle
+fn blocker_error(blocker: &Blocker) -> UserError {
+    let message = blocker
         .to_string()
         .replace("the job resumes at", "call again from");
     let message = message.split(": the job stays").next().unwrap_or_default();
-    match obstacle {
+    match blocker {
         Blocker::Budget(_) => UserError::new(&codes::BUDGET_SPENT, message),
         _ => error_of_call(message),
     }

@@ -99,7 +99,7 @@ impl Chooser<'_> {
                     names.push(name.to_owned());
                     options.push(option);
                 }
-                Err(flaw) => problem = problem.or(Some(flaw)),
+                Err(error) => problem = problem.or(Some(error)),
             }
         }
         let at_first = match names.first().map(String::as_str) {

@@ -51,9 +51,9 @@ fn constant_violations(node: &PlanNode, tool: &ToolSpec) -> Vec<String> {
     let Ok(contract) = Contract::new("arguments", Arc::new(schema)) else {
         return Vec::new();
     };
-    let flaws = contract.violations(&Value::Object(node.given.clone()));
-    let told = flaws.iter().map(|flaw| {
-        let detail = flaw.detail.trim_start_matches("the answer: ");
+    let errors = contract.violations(&Value::Object(node.given.clone()));
+    let told = errors.iter().map(|error| {
+        let detail = error.detail.trim_start_matches("the answer: ");
         format!("with invalid arguments: {detail}")
     });
     told.collect()

@@ -21,8 +21,8 @@ pub(super) const WAIT_MAX: Duration = Duration::from_hours(366 * 24);
 pub(super) fn violations(node: &PlanNode) -> Vec<String> {
     if node.kind != NodeKind::Ask {
         let has_any = !node.choices.is_empty() || node.wait.is_some() || node.otherwise.is_some();
-        let flaw = "has `choices`, `wait` or `otherwise`, which only an `ask` can have";
-        return has_any.then(|| flaw.to_owned()).into_iter().collect();
+        let error = "has `choices`, `wait` or `otherwise`, which only an `ask` can have";
+        return has_any.then(|| error.to_owned()).into_iter().collect();
     }
     let silent = node.instructions.is_none();
     let silent = silent.then(|| "has no question".to_owned());

@@ -88,16 +88,16 @@ impl<'a> BriefChecker<'a> {
                 range: stated,
                 quote: &citation.quote,
             };
-            let flaw = quotes::violation(&claimed, &[citation.encoding], sources)
+            let violation = quotes::violation(&claimed, &[citation.encoding], sources)
                 .or_else(|| quotes::provenance_violation(&claimed, &citation.provenance, sources));
-            let entry = (path.as_str(), flaw.is_none());
+            let entry = (path.as_str(), violation.is_none());
             if self.citations.insert(*n, entry).is_some() {
                 self.violations.add(
                     ReasonCode::ContractViolation,
                     format!("the number {n} is given twice"),
                 );
             }
-            if let Some((reason, detail)) = flaw {
+            if let Some((reason, detail)) = violation {
                 self.violations.add(reason, format!("{place}: {detail}"));
             }
         }

@@ -30,27 +30,27 @@ pub fn check_findings(
     rule: FindingsRule<'_>,
     sources: &dyn InputSources,
 ) -> CheckVerdict {
-    let mut flaws = ViolationCollector::default();
-    flaws.check_limit("claims", findings.claims.len(), rule.claims_max);
+    let mut violations = ViolationCollector::default();
+    violations.check_limit("claims", findings.claims.len(), rule.claims_max);
     let mut seen = BTreeSet::new();
     let mut verified: Vec<String> = Vec::new();
     for (index, finding) in findings.claims.iter().enumerate() {
         let place = format!("claims[{index}]");
-        flaws.check_claim_text(&place, &finding.text);
+        violations.check_claim_text(&place, &finding.text);
         if !seen.insert(comparison_key(&finding.text)) {
-            flaws.add(
+            violations.add(
                 ReasonCode::ContractViolation,
                 format!("{place} duplicates an earlier claim"),
             );
         }
         if finding.quotes.is_empty() {
-            flaws.add(ReasonCode::ClaimUncited, format!("{place} has no quotation"));
+            violations.add(ReasonCode::ClaimUncited, format!("{place} has no quotation"));
         }
         let mut stands = !finding.quotes.is_empty();
         for (quote_index, quote) in finding.quotes.iter().enumerate() {
             let quote_place = format!("{place}.quotes[{quote_index}]");
             if let Some((reason, detail)) = quote_violation(quote, &quote_place, rule, sources) {
-                flaws.add(reason, detail);
+                violations.add(reason, detail);
                 stands = false;
             }
         }
@@ -59,7 +59,7 @@ pub fn check_findings(
             verified.push(quoted.collect::<Vec<_>>().join(" "));
         }
     }
-    let verdict = flaws.into_verdict(findings.claims.len(), verified.len());
+    let verdict = violations.into_verdict(findings.claims.len(), verified.len());
     match rule.wanted {
         Some(wanted) => scale_score(verdict, wanted.score(&verified)),
         None => verdict,

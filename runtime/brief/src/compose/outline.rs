@@ -107,7 +107,7 @@ pub fn brief_from_outline(
     findings: &[Finding],
     coverage: &Coverage,
 ) -> Result<Brief, Vec<Violation>> {
-    let mut flaws: Vec<Violation> = nothing_read_violation(coverage).into_iter().collect();
+    let mut violations: Vec<Violation> = nothing_read_violation(coverage).into_iter().collect();
     let mut numbering = CitationNumbering::new(coverage);
     let mut sections = Vec::with_capacity(outline.sections.len());
     for (section_index, section) in outline.sections.iter().enumerate() {
@@ -116,7 +116,7 @@ pub fn brief_from_outline(
             let place = format!("sections[{section_index}].claims[{claim_index}]");
             match claim_from(claim, findings, &mut numbering) {
                 Ok(claim) => claims.push(claim),
-                Err((reason, detail)) => flaws.push(violation(reason, format!("{place} {detail}"))),
+                Err((reason, detail)) => violations.push(violation(reason, format!("{place} {detail}"))),
             }
         }
         sections.push(Section {
@@ -130,12 +130,12 @@ pub fn brief_from_outline(
             "the outline has no claim, though there are {} findings",
             findings.len()
         );
-        flaws.push(violation(ReasonCode::ContractViolation, detail));
+        violations.push(violation(ReasonCode::ContractViolation, detail));
     }
-    if flaws.is_empty() {
+    if violations.is_empty() {
         Ok(numbering.finish(question, sections))
     } else {
-        Err(flaws)
+        Err(violations)
     }
 }
 
@@ -183,10 +183,10 @@ pub fn brief_from_findings(
     coverage: &Coverage,
     output: &BriefLimits,
 ) -> Result<Brief, Vec<Violation>> {
-    let mut flaws: Vec<Violation> = nothing_read_violation(coverage).into_iter().collect();
+    let mut violations: Vec<Violation> = nothing_read_violation(coverage).into_iter().collect();
     for (index, finding) in findings.claims.iter().enumerate() {
         if finding.quotes.is_empty() {
-            flaws.push(violation(
+            violations.push(violation(
                 ReasonCode::ClaimUncited,
                 format!("claims[{index}] has no quotation"),
             ));
@@ -195,17 +195,17 @@ pub fn brief_from_findings(
             let stands = quote.place.is_some() && coverage.encoding(&quote.path).is_some();
             if !stands {
                 let place = format!("claims[{index}].quotes[{quote_index}]");
-                flaws.push(violation(
+                violations.push(violation(
                     ReasonCode::QuoteNotFound,
                     missing_quote_message(&place, quote),
                 ));
             }
         }
     }
-    if flaws.is_empty() {
+    if violations.is_empty() {
         Ok(partial_brief(question, vec![findings.clone()], coverage, output))
     } else {
-        Err(flaws)
+        Err(violations)
     }
 }
 

@@ -31,14 +31,14 @@ struct RankedFindings<'a> {
 }
 
 /// Returns an outline. It has at least one claim if there is a finding and the limits allow any.
-pub(super) fn outline(findings: &[Finding], room: OutlineLimits) -> OutlineAnswer {
+pub(super) fn outline(findings: &[Finding], limits: OutlineLimits) -> OutlineAnswer {
     let ranked = RankedFindings::new(findings);
-    let mut words_left = room.words;
+    let mut words_left = limits.words;
     let mut chosen = Vec::new();
     for position in ranked.similarity.distinct() {
         let words = word_count(&ranked.finding(position).text);
         // The best claim is shortened rather than left out.
-        if chosen.len() < room.claims && (words <= words_left || chosen.is_empty()) {
+        if chosen.len() < limits.claims && (words <= words_left || chosen.is_empty()) {
             words_left = words_left.saturating_sub(words);
             chosen.push(position);
         }
@@ -49,8 +49,8 @@ pub(super) fn outline(findings: &[Finding], room: OutlineLimits) -> OutlineAnswe
         let is_mixed = group.iter().any(|position| source(position) != source(&group[0]));
         // The last section takes all remaining claims, whatever their topics.
         match number + 1 {
-            1 if is_mixed && room.sections == 1 => Vec::new(),
-            count if is_mixed && count == room.sections => vec!["Further findings".to_owned()],
+            1 if is_mixed && limits.sections == 1 => Vec::new(),
+            count if is_mixed && count == limits.sections => vec!["Further findings".to_owned()],
             _ => ranked.titles(group),
         }
     };
@@ -58,14 +58,14 @@ pub(super) fn outline(findings: &[Finding], room: OutlineLimits) -> OutlineAnswe
         title: titles::reserve_unique(&titles_of(number, group), &mut taken),
         claims: group
             .iter()
-            .map(|position| ranked.claim(*position, room.words))
+            .map(|position| ranked.claim(*position, limits.words))
             .collect(),
     };
-    let groups = ranked.groups(&chosen, room.sections);
+    let groups = ranked.groups(&chosen, limits.sections);
     OutlineAnswer {
         sections: groups
             .iter()
-            .take(room.sections)
+            .take(limits.sections)
             .enumerate()
             .map(section)
             .collect(),

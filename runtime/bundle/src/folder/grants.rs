@@ -201,18 +201,18 @@ impl BundleReader<'_> {
 
     /// Reports a listed tool that has a file in `tools/` and could not be loaded. No role may run without such a tool.
     fn report_if_invalid_tool(&mut self, tool: &str, line: usize) -> bool {
-        let flaws = &mut self.parsed.flaws;
-        if let Some(flaw) = self.invalid_functions.get(tool) {
-            self.parsed.warnings.retain(|warning| warning != flaw);
-            flaws.retain(|known| known != flaw);
-            flaws.push(flaw.clone());
+        let errors = &mut self.parsed.flaws;
+        if let Some(error) = self.invalid_functions.get(tool) {
+            self.parsed.warnings.retain(|warning| warning != error);
+            errors.retain(|known| known != error);
+            errors.push(error.clone());
             return true;
         }
         let paths = [".toml", ".py"].map(|ending| format!("tools/{tool}{ending}"));
         let Some(path) = paths.iter().find(|path| self.files.contains_key(*path)) else {
             return false;
         };
-        if !flaws.iter().any(|flaw| flaw.file == *path) {
+        if !errors.iter().any(|error| error.file == *path) {
             self.parsed.warnings.retain(|warning| warning.file != *path);
             let function = tool.replace('-', "_");
             self.error(

@@ -27,7 +27,7 @@ impl<'a> BundleReader<'a> {
         self.parsed.bundle.files = addresses;
     }
 
-    pub(super) fn check_natives(&mut self, own: &AnthillKeys, at: &dyn Fn(&str) -> usize) {
+    pub(super) fn check_natives(&mut self, keys: &AnthillKeys, at: &dyn Fn(&str) -> usize) {
         let natives = &self.runtime.natives;
         let composers = natives.composers.keys().copied().collect();
         let mut unknown = Vec::new();
@@ -40,16 +40,16 @@ impl<'a> BundleReader<'a> {
                 ));
             }
         };
-        if let Some(name) = &own.compose {
+        if let Some(name) = &keys.compose {
             look("composer", name, &composers, at("compose"));
         }
         let mut programs = Vec::new();
-        match own.run.as_ref().map(|run| &run.0) {
+        match keys.run.as_ref().map(|run| &run.0) {
             Some(RoleRunner::Native(name)) => look("native role", name, &natives.roles, at("run")),
             Some(RoleRunner::Program(program)) => programs.push((at("run"), program)),
             Some(RoleRunner::Model | RoleRunner::Tool(_) | RoleRunner::Worker(_)) | None => {}
         }
-        for check in &own.checks {
+        for check in &keys.checks {
             match &check.0 {
                 CheckSpec::Native(name) => look("check", name, &natives.checks, at("checks")),
                 CheckSpec::Program(program) => programs.push((at("checks"), program)),
@@ -66,7 +66,7 @@ impl<'a> BundleReader<'a> {
         for (line, program) in programs {
             self.check_program(line, program);
         }
-        if let Some(seconds) = invalid_silence_limit(own) {
+        if let Some(seconds) = invalid_silence_limit(keys) {
             let message = format!("invalid `silence_seconds_max: {seconds}`");
             let remedy = "use a number from 1 to `seconds_max`, and only for a role's program that speaks the \
                           protocol; other programs report only when they exit";
@@ -177,12 +177,12 @@ pub(super) fn is_host(host: &String) -> bool {
 }
 
 /// Returns the role's `silence_seconds_max` if it is out of range or cannot be enforced.
-fn invalid_silence_limit(own: &AnthillKeys) -> Option<u32> {
-    let of_checks = own.checks.iter().find_map(|check| match &check.0 {
+fn invalid_silence_limit(keys: &AnthillKeys) -> Option<u32> {
+    let of_checks = keys.checks.iter().find_map(|check| match &check.0 {
         CheckSpec::Program(program) => program.silence_seconds_max,
         CheckSpec::Native(_) | CheckSpec::Opinion(_) => None,
     });
-    let Some(RoleRunner::Program(program)) = own.run.as_ref().map(|run| &run.0) else {
+    let Some(RoleRunner::Program(program)) = keys.run.as_ref().map(|run| &run.0) else {
         return of_checks;
     };
     let is_kept = |seconds: &u32| {

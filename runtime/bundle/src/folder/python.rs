@@ -69,14 +69,14 @@ impl BundleReader<'_> {
                     tools.push((path, name, settings, file));
                 }
                 Err((line, message, remedy)) => {
-                    let flaw = BundleDiagnostic {
+                    let error = BundleDiagnostic {
                         file: path,
                         line,
                         message,
                         remedy: remedy.to_owned(),
                     };
-                    self.parsed.warnings.push(flaw.clone());
-                    self.invalid_functions.insert(name, flaw);
+                    self.parsed.warnings.push(error.clone());
+                    self.invalid_functions.insert(name, error);
                 }
             }
         }

@@ -298,15 +298,15 @@ impl BundleReader<'_> {
             } else {
                 "fix the template"
             };
-            for flaw in templates::validate(slot, text, &more) {
-                self.error(before + flaw.line, flaw.message, remedy);
+            for error in templates::validate(slot, text, &more) {
+                self.error(before + error.line, error.message, remedy);
             }
             if slot == TemplateSlot::System
-                && let Some(flaw) = templates::misplaced_fragment(text)
+                && let Some(error) = templates::misplaced_fragment(text)
             {
                 self.warn(
-                    before + flaw.line,
-                    flaw.message,
+                    before + error.line,
+                    error.message,
                     "remove it, or include it in the `user` template",
                 );
             }
@@ -316,7 +316,7 @@ impl BundleReader<'_> {
     /// Checks the references between roles: `takes`, `delegates`, `spread` and `opinion` checks.
     pub(super) fn check_references(&mut self) {
         let bundle = &self.parsed.bundle;
-        let mut flaws = Vec::new();
+        let mut errors = Vec::new();
         for (name, role) in &bundle.roles {
             let file = self.parsed.role_files.get(name).cloned().unwrap_or_default();
             let [checks, takes, delegates] = self.key_lines.get(name).copied().unwrap_or_default();
@@ -324,7 +324,7 @@ impl BundleReader<'_> {
             if let Some(output) = role.takes.iter().find(|output| !is_made(output)) {
                 let message = format!("the role takes `{output}`, which no role produces");
                 let remedy = "use the `output` of another role".to_owned();
-                flaws.push((file.clone(), takes, message, remedy));
+                errors.push((file.clone(), takes, message, remedy));
             }
             for delegate in bundle.delegates_of(name) {
                 let (what, remedy) = match bundle.role(delegate) {
@@ -344,12 +344,12 @@ impl BundleReader<'_> {
                     Some(_) => continue,
                 };
                 let message = format!("the role delegates to `{delegate}`, which {what}");
-                flaws.push((file.clone(), delegates, message, remedy));
+                errors.push((file.clone(), delegates, message, remedy));
             }
             for member in bundle.with_delegates(role.spread.then_some(name.as_str())) {
                 if let Some(why) = bundle.role(member).and_then(|role| child_job_blocker(role)) {
                     let message = format!("the role cannot run as a child job, because `{member}` {why}");
-                    flaws.push((
+                    errors.push((
                         file.clone(),
                         1,
                         message,
@@ -370,9 +370,9 @@ impl BundleReader<'_> {
                 Some(_) => continue,
             };
             let message = format!("the `opinion` check refers to the role `{critic}`, which {what}");
-            flaws.push((file, checks, message, remedy));
+            errors.push((file, checks, message, remedy));
         }
-        for (file, line, message, remedy) in flaws {
+        for (file, line, message, remedy) in errors {
             self.file = file;
             self.error(line, message, remedy);
         }

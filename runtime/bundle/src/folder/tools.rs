@@ -110,13 +110,13 @@ pub struct ToolFile {
 impl ToolFile {
     /// Builds a program with the tool's environment, permissions and timeout.
     fn build_program(&self, argv: &[String]) -> Program {
-        let usual = Program::new(argv.to_vec());
+        let default = Program::new(argv.to_vec());
         Program {
             env: self.env.clone(),
             secrets: self.secrets.clone(),
             may: self.may.clone(),
-            seconds_max: self.seconds_max.unwrap_or(usual.seconds_max),
-            ..usual
+            seconds_max: self.seconds_max.unwrap_or(default.seconds_max),
+            ..default
         }
     }
 
@@ -469,7 +469,7 @@ impl BundleReader<'_> {
     fn check_url(&mut self, source: &ToolSource<'_>, url: &str, line: usize) {
         let file = source.file;
         let mut listing = NetworkRules::default();
-        let refused = match page_url::expand(url, &Map::new()) {
+        let rejected = match page_url::expand(url, &Map::new()) {
             Ok(url)
                 if url.scheme() == "http"
                     && url.domain().is_some_and(|name| listing.allow(name).is_ok())
@@ -480,9 +480,9 @@ impl BundleReader<'_> {
             }
             // An invalid host is reported separately, at its own line.
             Ok(url) => page_url::refusal(&url, &file.hosts).filter(|_| file.hosts.iter().all(is_host)),
-            Err(refused) => Some(refused),
+            Err(rejected) => Some(rejected),
         };
-        if let Some(message) = refused {
+        if let Some(message) = rejected {
             let remedy = "use a URL such as `https://api.example.org/rates/{day}`, and list `api.example.org` in `hosts`; plain `http` needs the port there";
             self.error(line, message, remedy);
         }

@@ -110,8 +110,8 @@ struct RunnerVisitor<T> {
 }
 
 impl<T> RunnerVisitor<T> {
-    fn accept<E: de::Error>(self, work: Option<RunnerForm>) -> Result<T, E> {
-        let taken = work.and_then(self.convert);
+    fn accept<E: de::Error>(self, form: Option<RunnerForm>) -> Result<T, E> {
+        let taken = form.and_then(self.convert);
         taken.ok_or_else(|| E::custom(format!("expected {}", self.expected)))
     }
 }
@@ -131,7 +131,7 @@ impl<'de, T> Visitor<'de> for RunnerVisitor<T> {
         let keys = WorkKeys::deserialize(MapAccessDeserializer::new(map))?;
         match keys.into_form() {
             Ok(work) => self.accept(work),
-            Err(flaw) => Err(de::Error::custom(flaw)),
+            Err(error) => Err(de::Error::custom(error)),
         }
     }
 }
@@ -160,11 +160,11 @@ impl WorkKeys {
     /// Returns the form that the keys describe, or `None` unless they describe exactly one.
     fn into_form(self) -> Result<Option<RunnerForm>, String> {
         let names_program = self.program.is_some();
-        let usual = Program::new(Vec::new());
+        let default = Program::new(Vec::new());
         let program = Program {
             argv: self.program.unwrap_or_default(),
             env: self.env,
-            seconds_max: self.seconds_max.unwrap_or(usual.seconds_max),
+            seconds_max: self.seconds_max.unwrap_or(default.seconds_max),
             silence_seconds_max: self.silence_seconds_max,
             speaks: self.speaks,
             secrets: self.secrets,
@@ -177,7 +177,7 @@ impl WorkKeys {
                     Program::SECONDS_MAX
                 ));
             }
-            let is_alone = program == usual && self.native.is_none() && self.opinion.is_none();
+            let is_alone = program == default && self.native.is_none() && self.opinion.is_none();
             return Ok(is_alone.then_some(RunnerForm::Worker(worker)));
         }
         Ok(match (self.native, self.opinion) {
@@ -186,8 +186,8 @@ impl WorkKeys {
             }
             (None, None) if names_program => Some(RunnerForm::Program(program)),
             // The other keys are settings of a program, and no program is given.
-            (Some(name), None) if program == usual => Some(RunnerForm::Native(name)),
-            (None, Some(role)) if program == usual => Some(RunnerForm::Opinion(role)),
+            (Some(name), None) if program == default => Some(RunnerForm::Native(name)),
+            (None, Some(role)) if program == default => Some(RunnerForm::Opinion(role)),
             _ => None,
         })
     }

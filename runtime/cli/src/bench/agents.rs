@@ -93,9 +93,9 @@ async fn measure<F: Future<Output = Result<(), UserError>>>(
     run: impl Fn() -> F,
 ) -> Result<AgentsSample, UserError> {
     let timed = |run: F| async {
-        let began = rig.clock.mono();
+        let started = rig.clock.mono();
         run.await?;
-        Ok::<Duration, UserError>(rig.clock.mono().saturating_sub(began))
+        Ok::<Duration, UserError>(rig.clock.mono().saturating_sub(started))
     };
     let cpu_before = cpu_seconds();
     let runs = futures::stream::iter(0..n).map(|_| timed(run()));

@@ -81,11 +81,11 @@ async fn run_repetition(
 ) -> Result<ChainSample, UserError> {
     let specs = models.iter().map(|model| job(&rig.dir, model, options.n));
     let specs: Vec<JobSpec> = specs.collect::<Result<_, _>>()?;
-    let began = rig.clock.mono();
+    let started = rig.clock.mono();
     let cpu_before = cpu_seconds();
     let jobs = futures::stream::iter(specs).map(|spec| one_job(rig, spec));
     let jobs: Vec<JobId> = jobs.buffer_unordered(options.parallel).try_collect().await?;
-    let took = rig.clock.mono().saturating_sub(began);
+    let took = rig.clock.mono().saturating_sub(started);
     let cpu = cpu_seconds() - cpu_before;
     let mut journals = Vec::with_capacity(jobs.len());
     for job_id in jobs {

@@ -221,7 +221,7 @@ async fn serve(
         .await;
 }
 
-fn respond(body: Bytes, sent: &RecordedRequests, tool_calls: usize) -> Response<Full<Bytes>> {
+fn respond(body: Bytes, requests: &RecordedRequests, tool_calls: usize) -> Response<Full<Bytes>> {
     let request: Value = serde_json::from_slice(&body).unwrap_or_default();
     let messages = request["messages"]
         .as_array()
@@ -231,7 +231,7 @@ fn respond(body: Bytes, sent: &RecordedRequests, tool_calls: usize) -> Response<
         .iter()
         .filter(|message| message["role"] == "tool")
         .count();
-    lock(sent).entry(done).or_insert(body);
+    lock(requests).entry(done).or_insert(body);
     let mut offered = request["tools"].as_array().into_iter().flatten();
     let has_own_tool = offered.any(|tool| tool["function"]["name"] == BUNDLE_TOOL);
     let (tool, arguments) = if done + 1 < tool_calls {
@@ -266,7 +266,7 @@ fn respond(body: Bytes, sent: &RecordedRequests, tool_calls: usize) -> Response<
     response
 }
 
-fn lock(sent: &RecordedRequests) -> std::sync::MutexGuard<'_, BTreeMap<usize, Bytes>> {
+fn lock(requests: &RecordedRequests) -> std::sync::MutexGuard<'_, BTreeMap<usize, Bytes>> {
     // Every change is a single insertion, so a panic leaves the map consistent.
-    sent.lock().unwrap_or_else(PoisonError::into_inner)
+    requests.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -137,15 +137,15 @@ fn daemon_error(error: &dyn std::fmt::Display) -> UserError {
 }
 
 /// Submits a job to a daemon.
-pub(super) async fn submit(colony: &CallerServices, spec: JobSpec) -> Result<JobId, UserError> {
+pub(super) async fn submit(services: &CallerServices, spec: JobSpec) -> Result<JobId, UserError> {
     let submission = Submission { spec, key: None };
-    colony.control.submit(submission).await
+    services.control.submit(submission).await
 }
 
 /// Waits for a daemon's job to end.
-pub(super) async fn wait_for_end(colony: &CallerServices, job_id: JobId) -> Result<JobEnd, UserError> {
+pub(super) async fn wait_for_end(services: &CallerServices, job_id: JobId) -> Result<JobEnd, UserError> {
     // No journal is this long, so no frames are sent before the end.
-    let mut updates = colony.jobs.watch(job_id, u64::MAX).await?;
+    let mut updates = services.jobs.watch(job_id, u64::MAX).await?;
     while let Some(update) = updates.next().await {
         if let JobUpdate::Ended(end) = update? {
             return Ok(end);

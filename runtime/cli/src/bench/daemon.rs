@@ -263,7 +263,7 @@ fn sentence(seed: usize, words: usize) -> String {
 
 async fn elapsed_ms<T>(work: impl Future<Output = Result<T, UserError>>) -> Result<f64, UserError> {
     let clock = SystemClock::new();
-    let began = clock.mono();
+    let started = clock.mono();
     work.await?;
-    Ok(clock.mono().saturating_sub(began).as_secs_f64() * 1e3)
+    Ok(clock.mono().saturating_sub(started).as_secs_f64() * 1e3)
 }

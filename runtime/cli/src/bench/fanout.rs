@@ -70,11 +70,11 @@ pub async fn fanout(options: &BenchOptions) -> Result<FanoutCost, UserError> {
 
 async fn run_repetition(rig: &BenchRig, options: &BenchOptions) -> Result<FanoutSample, UserError> {
     let spec = noop_job(options.n, options.parallel)?;
-    let began = rig.clock.mono();
+    let started = rig.clock.mono();
     let cpu_before = cpu_seconds();
     let mut run = rig.node.submit(spec).await?;
     run.watch.end().await.problem.map_or(Ok(()), Err)?;
-    let took = rig.clock.mono().saturating_sub(began);
+    let took = rig.clock.mono().saturating_sub(started);
     let cpu = cpu_seconds() - cpu_before;
     let peak = peak_bytes();
     // A lead appends frames sequentially, so each frame is its own batch.

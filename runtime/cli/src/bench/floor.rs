@@ -50,16 +50,16 @@ impl Batches {
 
     /// Writes the batches to a new file, syncing after each, and returns the elapsed time.
     pub(super) fn time_write(&self, dir: &Path, clock: &dyn Clock) -> Result<Duration, UserError> {
-        let refused = |error: std::io::Error| UserError::new(&codes::DATA_NOT_WRITABLE, error);
+        let rejected = |error: std::io::Error| UserError::new(&codes::DATA_NOT_WRITABLE, error);
         let path = dir.join("floor.bin");
-        let mut file = File::create(&path).map_err(refused)?;
-        let began = clock.mono();
+        let mut file = File::create(&path).map_err(rejected)?;
+        let started = clock.mono();
         for batch in &self.0 {
-            file.write_all(batch).map_err(refused)?;
-            file.sync_data().map_err(refused)?;
+            file.write_all(batch).map_err(rejected)?;
+            file.sync_data().map_err(rejected)?;
         }
-        let took = clock.mono().saturating_sub(began);
-        std::fs::remove_file(&path).map_err(refused)?;
+        let took = clock.mono().saturating_sub(started);
+        std::fs::remove_file(&path).map_err(rejected)?;
         Ok(took)
     }
 }
@@ -71,11 +71,11 @@ pub(super) fn time_closed_loop(
     dir: &Path,
     clock: &dyn Clock,
 ) -> Result<Duration, UserError> {
-    let refused = |error: std::io::Error| UserError::new(&codes::DATA_NOT_WRITABLE, error);
+    let rejected = |error: std::io::Error| UserError::new(&codes::DATA_NOT_WRITABLE, error);
     let path = dir.join("floor.bin");
-    let mut file = File::create(&path).map_err(refused)?;
+    let mut file = File::create(&path).map_err(rejected)?;
     let (send, handed_in) = sync_channel::<(Vec<u8>, SyncSender<()>)>(writers.len().max(1));
-    let began = clock.mono();
+    let started = clock.mono();
     // The closure owns the receiver, so a failed write drops it and unblocks the waiting writers.
     let written = std::thread::scope(move |scope| {
         for frames in writers {
@@ -107,8 +107,8 @@ pub(super) fn time_closed_loop(
         }
         Ok(())
     });
-    written.map_err(refused)?;
-    let took = clock.mono().saturating_sub(began);
-    std::fs::remove_file(&path).map_err(refused)?;
+    written.map_err(rejected)?;
+    let took = clock.mono().saturating_sub(started);
+    std::fs::remove_file(&path).map_err(rejected)?;
     Ok(took)
 }

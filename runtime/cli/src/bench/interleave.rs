@@ -74,9 +74,9 @@ where
     for run in runs {
         let clock = Arc::clone(clock);
         running.spawn(async move {
-            let began = clock.mono();
+            let started = clock.mono();
             run.await?;
-            Ok::<f64, UserError>(clock.mono().saturating_sub(began).as_secs_f64())
+            Ok::<f64, UserError>(clock.mono().saturating_sub(started).as_secs_f64())
         });
     }
     let mut took = Vec::new();

@@ -86,12 +86,12 @@ async fn run_repetition(
     options: &BenchOptions,
 ) -> Result<(Vec<JobId>, LifecycleSample), UserError> {
     let spec = noop_job(1, 1)?;
-    let began = rig.clock.mono();
+    let started = rig.clock.mono();
     let cpu_before = cpu_seconds();
     let jobs = futures::stream::iter(0..options.n).map(|_| time_job(rig, spec.clone()));
     let ended: Vec<Result<(JobId, f64), UserError>> =
         jobs.buffer_unordered(options.parallel.max(1)).collect().await;
-    let took = rig.clock.mono().saturating_sub(began);
+    let took = rig.clock.mono().saturating_sub(started);
     let cpu = cpu_seconds() - cpu_before;
     let (job_ids, job_ms) = ended
         .into_iter()
@@ -114,11 +114,11 @@ async fn time_job(
     rig: &BenchRig,
     spec: anthill_contracts::job::spec::JobSpec,
 ) -> Result<(JobId, f64), UserError> {
-    let began = rig.clock.mono();
+    let started = rig.clock.mono();
     let mut run = rig.node.submit(spec).await?;
     let end = run.watch.end().await;
     end.problem.map_or(Ok(()), Err)?;
-    let took = rig.clock.mono().saturating_sub(began);
+    let took = rig.clock.mono().saturating_sub(started);
     Ok((run.job_id, took.as_secs_f64() * 1e3))
 }
 

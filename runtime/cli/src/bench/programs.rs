@@ -96,21 +96,21 @@ async fn run_repetition(
     host: &Arc<ProgramHost>,
     options: &BenchOptions,
 ) -> Result<ProgramsSample, UserError> {
-    let began = rig.clock.mono();
+    let started_at = rig.clock.mono();
     let cpu_before = cpu_seconds();
     let mut run = rig.node.submit(spec.clone()).await?;
     run.watch.end().await.problem.map_or(Ok(()), Err)?;
-    let took = rig.clock.mono().saturating_sub(began);
+    let took = rig.clock.mono().saturating_sub(started_at);
     let cpu = cpu_seconds() - cpu_before;
     let n = options.n;
     let parallel = options.parallel.max(1);
-    let began = rig.clock.mono();
+    let started_at = rig.clock.mono();
     let started = tokio::task::spawn_blocking(move || start_bare(n, parallel)).await;
     started.map_err(|error| UserError::new(&codes::DEFECT, error))??;
-    let bare = rig.clock.mono().saturating_sub(began);
-    let began = rig.clock.mono();
+    let bare = rig.clock.mono().saturating_sub(started_at);
+    let started_at = rig.clock.mono();
     start_confined(host, n, parallel).await?;
-    let confined = rig.clock.mono().saturating_sub(began);
+    let confined = rig.clock.mono().saturating_sub(started_at);
     Ok(ProgramsSample {
         took,
         bare,

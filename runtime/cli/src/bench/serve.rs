@@ -158,10 +158,10 @@ impl HostPair {
     fn run(&self, host: BenchHost, spec: JobSpec) -> BoxFuture<'static, Result<(), UserError>> {
         match host {
             BenchHost::Daemon => {
-                let colony = self.client.clone();
+                let services = self.client.clone();
                 self.server.run_on_thread(async move {
-                    let job_id = submit(&colony, spec).await?;
-                    require_success(wait_for_end(&colony, job_id).await?)
+                    let job_id = submit(&services, spec).await?;
+                    require_success(wait_for_end(&services, job_id).await?)
                 })
             }
             BenchHost::Embedded => Box::pin(run_to_end(Arc::clone(&self.node), spec)),

@@ -123,10 +123,10 @@ impl MeasuredNode {
 
 /// Measures concurrent jobs on a node. `jobs` builds them from the node's directory.
 async fn measure(
-    place: &MeasuredNode,
+    measured_node: &MeasuredNode,
     jobs: &impl Fn(&Path) -> Result<Vec<JobSpec>, UserError>,
 ) -> Result<RunTimings, UserError> {
-    let MeasuredNode { rig, node, telemetry } = place;
+    let MeasuredNode { rig, node, telemetry } = measured_node;
     let specs = jobs(&rig.dir)?;
     let traces = match telemetry {
         Some(telemetry) => telemetry.enable(rig)?,

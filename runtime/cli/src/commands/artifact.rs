@@ -238,8 +238,8 @@ async fn list(jobs: &dyn JobReads, job: &str, console: &mut Console) -> Result<u
 /// Prints the reasons for each rejection of a version.
 fn print_rejections(held: &ListedVersion, console: &mut Console) -> Result<(), CommandFailure> {
     let version = &held.row.version;
-    let refused = held.row.reviews.iter().filter(|review| !review.accepted());
-    for review in refused {
+    let rejected = held.row.reviews.iter().filter(|review| !review.accepted());
+    for review in rejected {
         let item = held.item.as_deref();
         let item = item.map_or_else(String::new, |item| {
             format!(" of {}", display::sanitize_line(item))
@@ -247,7 +247,7 @@ fn print_rejections(held: &ListedVersion, console: &mut Console) -> Result<(), C
         let because: Vec<&str> = review
             .violations
             .iter()
-            .map(|flaw| flaw.detail.as_str())
+            .map(|error| error.detail.as_str())
             .collect();
         console.line(format!(
             "{} version {}{item} was rejected: {}",

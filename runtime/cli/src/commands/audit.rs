@@ -25,7 +25,7 @@ pub(super) fn list(
     let dir = &setting.config.data.dir;
     let entries = blocking::block_on(async {
         match connect::daemon_services(&setting, None).await? {
-            Some(colony) => Ok(colony.upkeep.audit(before, limit).await?),
+            Some(services) => Ok(services.upkeep.audit(before, limit).await?),
             None if dir.is_dir() => Ok(boot::open_control(dir)?.trail(None, before, limit).await?),
             // A read-only command must not create the data directory.
             None => {
@@ -91,7 +91,7 @@ pub(super) fn verify(
                 trail
                     .flaws
                     .iter()
-                    .try_for_each(|flaw| console.line(format!("  {}", display::sanitize_line(flaw))))?;
+                    .try_for_each(|error| console.line(format!("  {}", display::sanitize_line(error))))?;
             }
         }
         let trail_flaws = report.trail.map(|trail| trail.flaws).unwrap_or_default();
@@ -102,13 +102,13 @@ pub(super) fn verify(
                 let message = format!("{count} in the audit log, first: {}", trail_flaws[0]);
                 Err(UserError::new(&codes::DATA_CORRUPT, message).into())
             }
-            Some(flaw) => {
+            Some(error) => {
                 let message = format!(
                     "{}, first: job {} frame {}: {}",
                     display::counted(report.flaws.len() as u64, "error"),
-                    flaw.job_id,
-                    flaw.seq,
-                    flaw.detail
+                    error.job_id,
+                    error.seq,
+                    error.detail
                 );
                 Err(UserError::new(&codes::DATA_CORRUPT, message).into())
             }

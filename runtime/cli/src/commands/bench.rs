@@ -93,8 +93,8 @@ pub(super) fn perform(
         }
         BenchCommand::Gossip { nodes, n, dir } => {
             let dir = dir_or_current(dir.as_deref());
-            let figures = run_bench(bench::gossip(&dir, *nodes as usize, *n as usize))?;
-            print_results(&figures, console)
+            let stats = run_bench(bench::gossip(&dir, *nodes as usize, *n as usize))?;
+            print_results(&stats, console)
         }
         BenchCommand::Idle { agents, here, dir } => idle(agents, *here, dir.as_deref(), console),
     }
@@ -188,12 +188,12 @@ fn idle(agents: &[u32], here: bool, dir: Option<&Path>, console: &mut Console) -
 }
 
 /// Prints the results as JSON, or as a table of names and values.
-fn print_results(figures: &impl Serialize, console: &mut Console) -> Result<u8, CommandFailure> {
+fn print_results(stats: &impl Serialize, console: &mut Console) -> Result<u8, CommandFailure> {
     if console.is_json() {
-        console.document(figures)?;
+        console.document(stats)?;
         return Ok(0);
     }
-    let value = serde_json::to_value(figures).map_err(|error| UserError::new(&codes::DEFECT, error))?;
+    let value = serde_json::to_value(stats).map_err(|error| UserError::new(&codes::DEFECT, error))?;
     let mut table = tables::table(["FIGURE", "MEDIAN", "SPREAD"]);
     add_rows(&mut table, "", &value);
     console.line(tables::render(&table))?;

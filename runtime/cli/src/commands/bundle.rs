@@ -69,8 +69,8 @@ fn check(dir: &Path, call: &CliInvocation, console: &mut Console) -> Result<u8, 
     if console.is_json() {
         console.document(&json!({ "bundle": bundle.name, "flaws": flaws, "warnings": warnings }))?;
     } else {
-        for flaw in &flaws {
-            console.line(call.text(&flaw.to_string()))?;
+        for error in &flaws {
+            console.line(call.text(&error.to_string()))?;
         }
         for warning in &warnings {
             console.line(call.text(&format!("warning: {warning}")))?;
@@ -141,13 +141,13 @@ fn resolve_bundle(common: &GlobalOptions, named: Option<&Path>) -> Result<Bundle
     if common.asks_server || (!named.exists() && is_name(&name)) {
         let setting = common.load_settings(None)?;
         let of_daemon = blocking::block_on(async {
-            let colony = if common.asks_server {
+            let services = if common.asks_server {
                 Some(connect::require_daemon(&setting, None).await?)
             } else {
                 connect::daemon_services(&setting, None).await?
             };
-            let Some(colony) = colony else { return Ok(None) };
-            Ok(Some(colony.bundles.show(name.into_owned()).await?))
+            let Some(services) = services else { return Ok(None) };
+            Ok(Some(services.bundles.show(name.into_owned()).await?))
         })?;
         if let Some(bundle) = of_daemon {
             return Ok(bundle);
@@ -376,7 +376,7 @@ fn list(common: &GlobalOptions, console: &mut Console) -> Result<u8, CommandFail
     let setting = common.load_settings(None)?;
     let lines = blocking::block_on(async {
         let named = match connect::daemon_services(&setting, None).await? {
-            Some(colony) => Some(colony.bundles.list().await?),
+            Some(services) => Some(services.bundles.list().await?),
             None => None,
         };
         // A daemon given by `--server` may store its jobs elsewhere.
@@ -418,11 +418,11 @@ fn change_version(
 ) -> Result<u8, CommandFailure> {
     let setting = common.load_settings(None)?;
     let row = blocking::block_on(async {
-        let colony = connect::require_daemon(&setting, None).await?;
+        let services = connect::require_daemon(&setting, None).await?;
         let changing = match command {
-            VersionCommand::Push { dir } => colony.bundles.push(bundles::pack(&dir)?),
-            VersionCommand::Promote { name, address } => colony.bundles.promote(name, address),
-            VersionCommand::Rollback { name } => colony.bundles.rollback(name),
+            VersionCommand::Push { dir } => services.bundles.push(bundles::pack(&dir)?),
+            VersionCommand::Promote { name, address } => services.bundles.promote(name, address),
+            VersionCommand::Rollback { name } => services.bundles.rollback(name),
         };
         Ok(changing.await?)
     })?;
@@ -455,8 +455,8 @@ fn change_version(
 fn remove(common: &GlobalOptions, name: &str, console: &mut Console) -> Result<u8, CommandFailure> {
     let setting = common.load_settings(None)?;
     blocking::block_on(async {
-        let colony = connect::require_daemon(&setting, None).await?;
-        Ok(colony.bundles.remove(name.to_owned()).await?)
+        let services = connect::require_daemon(&setting, None).await?;
+        Ok(services.bundles.remove(name.to_owned()).await?)
     })?;
     if console.is_json() {
         console.document(&json!({ "removed": name }))?;

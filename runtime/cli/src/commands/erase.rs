@@ -60,8 +60,8 @@ pub(super) fn erase(
             .tenant
             .clone()
             .filter(|_| !matches!(arguments.kind, SubjectKind::Tenant));
-        if let Some(colony) = connect::daemon_services(&setting, tenant.clone()).await? {
-            return Ok(colony.upkeep.erase_with_report(request).await?);
+        if let Some(services) = connect::daemon_services(&setting, tenant.clone()).await? {
+            return Ok(services.upkeep.erase_with_report(request).await?);
         }
         let caller = Caller {
             tenant,

@@ -169,8 +169,8 @@ async fn run_all(
     let mut runs = Vec::new();
     for eval in evals {
         let mut matrix = Matrix::new(eval, seed);
-        for trouble in faults(eval) {
-            let run = run_one(&mut matrix, &eval.name, config, trouble, progress, console);
+        for failure in faults(eval) {
+            let run = run_one(&mut matrix, &eval.name, config, failure, progress, console);
             let Some(run) = run.await? else {
                 return Ok(FinishedEvalRuns {
                     runs,
@@ -199,14 +199,14 @@ async fn run_pairs(
             let name = &evals.0.name;
             let [of_one, of_other] = [one.0, other.0].map(|folder| format!("{}: {name}", folder.display()));
             let mut matrices = (Matrix::new(evals.0, seed), Matrix::new(evals.1, seed));
-            for trouble in faults(evals.0) {
+            for failure in faults(evals.0) {
                 let Some(first) =
-                    run_one(&mut matrices.0, &of_one, config, trouble, progress, console).await?
+                    run_one(&mut matrices.0, &of_one, config, failure, progress, console).await?
                 else {
                     return Ok(None);
                 };
                 let Some(second) =
-                    run_one(&mut matrices.1, &of_other, config, trouble, progress, console).await?
+                    run_one(&mut matrices.1, &of_other, config, failure, progress, console).await?
                 else {
                     return Ok(None);
                 };
@@ -222,13 +222,13 @@ async fn run_one(
     matrix: &mut Matrix<'_>,
     what: &str,
     config: &Config,
-    trouble: Option<TroubleKind>,
+    failure: Option<TroubleKind>,
     progress: &EvalProgress,
     console: &mut Console,
 ) -> Result<Option<EvalRun>, CommandFailure> {
-    let what = format!("{what}, fault: {}", fault_name(trouble));
+    let what = format!("{what}, fault: {}", fault_name(failure));
     progress.start_run(&what);
-    let run = Box::pin(matrix.run(config, trouble)).await?;
+    let run = Box::pin(matrix.run(config, failure)).await?;
     if let Some(run) = &run {
         progress.finish_run(&what, run, console)?;
     }
@@ -271,8 +271,8 @@ fn print_results(runs: &FinishedEvalRuns, console: &mut Console) -> Result<u8, C
     Err(UserError::new(&codes::EVAL_FAILED, message).into())
 }
 
-fn fault_name(trouble: Option<TroubleKind>) -> &'static str {
-    trouble.map_or(NO_FAULT, TroubleKind::as_str)
+fn fault_name(failure: Option<TroubleKind>) -> &'static str {
+    failure.map_or(NO_FAULT, TroubleKind::as_str)
 }
 
 fn passed_label(run: &EvalRun) -> &'static str {
@@ -315,15 +315,15 @@ fn print_comparison(
     }
     console.line(tables::render(&evals))?;
     console.line(format!("\nA is {}, B is {}\n", one.display(), other.display()))?;
-    let mut figures = tables::table(["FIGURE", "A", "B", "B - A", "95 % INTERVAL"]);
+    let mut stats = tables::table(["FIGURE", "A", "B", "B - A", "95 % INTERVAL"]);
     for (name, figure, digits) in [
         ("pass rate", comparison.passed, 2),
         ("dollars per run", comparison.usd, 4),
         ("tokens per run", comparison.tokens, 0),
     ] {
-        figures.add_row(comparison_row(name, figure, digits));
+        stats.add_row(comparison_row(name, figure, digits));
     }
-    console.line(tables::render(&figures))?;
+    console.line(tables::render(&stats))?;
     Ok(0)
 }
 

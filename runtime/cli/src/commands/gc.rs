@@ -13,9 +13,9 @@ use crate::{blocking, connect, display};
 pub(super) fn gc(common: &GlobalOptions, dry_run: bool, console: &mut Console) -> Result<u8, CommandFailure> {
     let setting = common.load_settings(None)?;
     blocking::block_on_all_cores(async {
-        let gone = if let Some(colony) = connect::daemon_services(&setting, None).await? {
+        let gone = if let Some(services) = connect::daemon_services(&setting, None).await? {
             let round = None;
-            colony
+            services
                 .upkeep
                 .collect(CollectionRequest { dry_run, round })
                 .await?
@@ -72,8 +72,8 @@ pub(super) fn keep(
     let setting = common.load_settings(None)?;
     blocking::block_on_all_cores(async {
         let job_id = prefix::job(&*connect::jobs(&setting).await?, job).await?;
-        if let Some(colony) = connect::daemon_services(&setting, None).await? {
-            colony.upkeep.keep(job_id, is_kept).await?;
+        if let Some(services) = connect::daemon_services(&setting, None).await? {
+            services.upkeep.keep(job_id, is_kept).await?;
         } else {
             let owner = Caller::owner();
             let keeping = gc::offline(&setting.config, async |collector| {

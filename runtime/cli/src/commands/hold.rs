@@ -146,9 +146,9 @@ pub(super) fn perform(
             } => (scope, about, false),
             HoldCommand::Kill { scope, about } => (scope, about, true),
             HoldCommand::Resume { scope, tenant } => {
-                let colony = connect::require_daemon(&setting, tenant).await?;
-                let scope = scope.resolve(&*colony.jobs).await?;
-                return resume(&*colony.holds, scope, console).await;
+                let services = connect::require_daemon(&setting, tenant).await?;
+                let scope = scope.resolve(&*services.jobs).await?;
+                return resume(&*services.holds, scope, console).await;
             }
             HoldCommand::Degrade {
                 level,
@@ -165,13 +165,13 @@ pub(super) fn perform(
                 return print_level(&holds.degrade(request).await?, console);
             }
         };
-        let colony = connect::require_daemon(&setting, about.tenant.clone()).await?;
+        let services = connect::require_daemon(&setting, about.tenant.clone()).await?;
         let request = HoldRequest {
-            scope: scope.resolve(&*colony.jobs).await?,
+            scope: scope.resolve(&*services.jobs).await?,
             because: about.because.unwrap_or_default(),
             cuts_off,
         };
-        let hold = colony.holds.hold(request).await?;
+        let hold = services.holds.hold(request).await?;
         print_hold(&setting, &hold, about.tenant, console)
     })
 }

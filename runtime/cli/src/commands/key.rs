@@ -134,7 +134,7 @@ pub(super) fn perform(
     blocking::block_on(async {
         let dir = &setting.config.data.dir;
         let keys = match connect::daemon_services(&setting, None).await? {
-            Some(colony) => colony.keys,
+            Some(services) => services.keys,
             None if dir.is_dir() || matches!(command, KeyCommand::Create(_)) => {
                 keys::open_offline(&setting.config).await?
             }

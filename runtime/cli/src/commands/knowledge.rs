@@ -126,7 +126,7 @@ async fn open_reader(
     tenant: Option<TenantId>,
 ) -> Result<Arc<dyn KnowledgeReads>, CommandFailure> {
     Ok(match connect::daemon_services(setting, tenant.clone()).await? {
-        Some(colony) => colony.knowledge,
+        Some(services) => services.knowledge,
         None => offline::reads(&setting.config, &owner_for(tenant))?,
     })
 }
@@ -139,8 +139,8 @@ async fn with_knowledge_control<T>(
 ) -> Result<T, CommandFailure> {
     let mut tries = 1;
     let (control, alone) = loop {
-        if let Some(colony) = connect::daemon_services(setting, tenant.clone()).await? {
-            return Ok(verb(colony.teaching).await?);
+        if let Some(services) = connect::daemon_services(setting, tenant.clone()).await? {
+            return Ok(verb(services.teaching).await?);
         }
         // Retry, because another such command holds the lock only briefly.
         let is_locked =

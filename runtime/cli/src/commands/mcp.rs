@@ -38,10 +38,10 @@ pub(super) fn serve(common: &GlobalOptions, tenant: Option<&TenantId>) -> Result
             mpsc::channel::<oneshot::Sender<Result<CallerServices, UserError>>>(16);
         let connect: Connect = Arc::new(move || {
             let requests = requests.clone();
-            let (reply, colony) = oneshot::channel();
+            let (reply, services) = oneshot::channel();
             Box::pin(async move {
                 let _ = requests.send(reply).await;
-                colony
+                services
                     .await
                     .map_err(|_| UserError::new(&codes::SERVER_AWAY, "the server is stopping"))?
             })
@@ -81,8 +81,8 @@ pub(super) async fn connect_or_host(
 ) -> Result<CallerServices, UserError> {
     let mut problem = UserError::new(&codes::SERVER_AWAY, "the embedded daemon does not respond");
     for _ in 0..CONNECT_TRIES {
-        if let Some(colony) = connect::try_daemon_services(setting, tenant.cloned()).await? {
-            return Ok(colony);
+        if let Some(services) = connect::try_daemon_services(setting, tenant.cloned()).await? {
+            return Ok(services);
         }
         let mut startup = setting.startup();
         startup.config.serve.listen = Some("off".to_owned());

@@ -440,7 +440,7 @@ async fn fleet_nodes(setting: &CommandContext) -> Result<Vec<FleetNode>, Command
             .await?);
     }
     match connect::daemon_services(setting, None).await? {
-        Some(colony) => Ok(colony.fleet.nodes().await?),
+        Some(services) => Ok(services.fleet.nodes().await?),
         None => Ok(fleet::nodes_without_links(
             &load_credentials(&setting.config)?,
             "no daemon is running here",

@@ -139,12 +139,13 @@ impl LoadedPolicies {
 
     fn parse(&mut self, path: &Path, text: &str, author: Author) -> LoadedPolicyFile {
         let path = path.display().to_string();
-        let file = PolicyFile::parse(text, author).unwrap_or_else(|flaws| {
-            self.errors.extend(flaws.into_iter().map(|flaw| PolicyDiagnostic {
-                file: path.clone(),
-                line: Some(flaw.line),
-                message: flaw.message,
-            }));
+        let file = PolicyFile::parse(text, author).unwrap_or_else(|errors| {
+            self.errors
+                .extend(errors.into_iter().map(|error| PolicyDiagnostic {
+                    file: path.clone(),
+                    line: Some(error.line),
+                    message: error.message,
+                }));
             PolicyFile::default()
         });
         LoadedPolicyFile {

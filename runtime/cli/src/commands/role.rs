@@ -139,7 +139,7 @@ fn with_helper_roles(
         ));
     }
     let is_json = value.is_some_and(|value| value.is_object() || value.is_array());
-    let usual = if is_json { JSON } else { TEXT };
+    let default = if is_json { JSON } else { TEXT };
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let given = RoleSpec {
         run: RoleRunner::Program(Program {
@@ -150,7 +150,7 @@ fn with_helper_roles(
             },
             ..Program::new(vec!["cat".to_owned(), path.display().to_string()])
         }),
-        output: role.takes.first().cloned().unwrap_or_else(|| usual.to_owned()),
+        output: role.takes.first().cloned().unwrap_or_else(|| default.to_owned()),
         ..RoleSpec::default()
     };
     bundle.roles.insert(INPUT_NODE.to_owned(), Arc::new(given));
@@ -314,17 +314,17 @@ type ProgramTranscript = Arc<Mutex<Vec<(char, String)>>>;
 
 /// Returns bundle ports that always open this bundle, and that record its programs' input and output in `talk`.
 fn recording_ports(
-    usual: BundlePorts,
+    default: BundlePorts,
     opened: (Bundle, ProgramFiles),
     talk: &ProgramTranscript,
 ) -> BundlePorts {
     BundlePorts {
         open: Arc::new(move |_| Ok(opened.clone())),
         programs: Arc::new(IoRecorder {
-            inner: usual.programs,
+            inner: default.programs,
             transcript: Arc::clone(talk),
         }),
-        ..usual
+        ..default
     }
 }
 
@@ -360,10 +360,10 @@ impl Programs for IoRecorder<Arc<dyn Programs>> {
 }
 
 impl Process for IoRecorder<Box<dyn Process>> {
-    fn exchange(&mut self, told: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
-        self.record('>', &told.bytes);
+    fn exchange(&mut self, input: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
+        self.record('>', &input.bytes);
         Box::pin(async move {
-            let heard = self.inner.exchange(told).await;
+            let heard = self.inner.exchange(input).await;
             if let ProcessEvent::Line(line) = &heard {
                 self.record('<', line);
             }

@@ -105,11 +105,11 @@ pub(super) fn perform(
         &command;
     let tenant = of.tenant.clone();
     blocking::block_on_all_cores(async {
-        let colony = connect::require_daemon(&setting, tenant).await?;
+        let services = connect::require_daemon(&setting, tenant).await?;
         let rollout = match command {
             Start(mut arguments) => {
                 if let Some(dir) = &arguments.evals {
-                    arguments.candidate = Some(verify_candidate(&colony, dir, &arguments).await?);
+                    arguments.candidate = Some(verify_candidate(&services, dir, &arguments).await?);
                     let exit = Box::pin(eval::run(
                         &setting,
                         common.quiet,
@@ -122,15 +122,15 @@ pub(super) fn perform(
                         return Ok(exit);
                     }
                 }
-                colony
+                services
                     .rollouts
                     .start(arguments.name.clone(), request(arguments)?)
                     .await?
             }
-            Status { name: None, .. } => return print_list(&colony.rollouts.list().await?, console),
-            Status { name: Some(name), .. } => return status(&setting, &colony, &name, console).await,
-            Advance { name, .. } => colony.rollouts.advance(name).await?,
-            Abort { name, because, .. } => colony.rollouts.abort(name, because.unwrap_or_default()).await?,
+            Status { name: None, .. } => return print_list(&services.rollouts.list().await?, console),
+            Status { name: Some(name), .. } => return status(&setting, &services, &name, console).await,
+            Advance { name, .. } => services.rollouts.advance(name).await?,
+            Abort { name, because, .. } => services.rollouts.abort(name, because.unwrap_or_default()).await?,
         };
         show(&rollout, None, console)
     })
@@ -157,12 +157,12 @@ fn request(arguments: RolloutStartArguments) -> Result<RolloutRequest, UserError
 
 /// Resolves the candidate, and fails unless `dir` contains exactly that version.
 async fn verify_candidate(
-    colony: &CallerServices,
+    services: &CallerServices,
     dir: &Path,
     arguments: &RolloutStartArguments,
 ) -> Result<String, UserError> {
     let name = &arguments.name;
-    let rows = colony.bundles.list().await?;
+    let rows = services.bundles.list().await?;
     let is_meant = |number: u64, address: String| {
         arguments
             .candidate
@@ -179,7 +179,7 @@ async fn verify_candidate(
     let candidate = pushed
         .or_else(|| arguments.candidate.clone())
         .unwrap_or_else(|| name.clone());
-    if colony.bundles.show(candidate.clone()).await? == **bundles::open(dir)?.bundle() {
+    if services.bundles.show(candidate.clone()).await? == **bundles::open(dir)?.bundle() {
         return Ok(candidate);
     }
     let message = format!(
@@ -218,11 +218,11 @@ fn print_list(rollouts: &[Rollout], console: &mut Console) -> Result<u8, Command
 
 async fn status(
     setting: &crate::context::CommandContext,
-    colony: &CallerServices,
+    services: &CallerServices,
     name: &str,
     console: &mut Console,
 ) -> Result<u8, CommandFailure> {
-    let mut rollouts = colony.rollouts.list().await?;
+    let mut rollouts = services.rollouts.list().await?;
     rollouts.retain(|rollout| rollout.bundle == name);
     let rollout = match rollouts.as_slice() {
         [rollout] => rollout,

@@ -35,9 +35,9 @@ pub(super) fn run(
 ) -> Result<u8, CommandFailure> {
     let setting = common.load_settings(None)?;
     blocking::block_on(async {
-        let colony = connect::require_daemon(&setting, None).await?;
+        let services = connect::require_daemon(&setting, None).await?;
         match command {
-            TenantCommand::List => list(&colony.tenants.tenants().await?, console),
+            TenantCommand::List => list(&services.tenants.tenants().await?, console),
         }
     })
 }
@@ -46,7 +46,7 @@ pub(super) fn run(
 /// responds, the daemon's.
 pub(super) async fn tenants_by_number(setting: &CommandContext) -> BTreeMap<u128, TenantId> {
     let listed = match connect::daemon_services(setting, None).await {
-        Ok(Some(colony)) => colony.tenants.tenants().await.unwrap_or_default(),
+        Ok(Some(services)) => services.tenants.tenants().await.unwrap_or_default(),
         _ => Vec::new(),
     };
     let listed = listed.into_iter().map(|row| row.tenant);

@@ -48,17 +48,17 @@ pub(super) fn top(
     let setting = common.load_settings(None)?;
     let has_person = io::stdin().is_terminal() && io::stdout().is_terminal();
     blocking::block_on(async {
-        let colony = connect::require_daemon(&setting, None).await?;
+        let services = connect::require_daemon(&setting, None).await?;
         let mut state = TopState::new(setting.call.clone());
         if has_person && !is_once && !console.is_json() {
             if io::stderr().is_terminal() {
                 // Log lines would corrupt the screen.
                 setting.log.change(EnvFilter::new("off"));
             }
-            return run_live(&colony, state).await;
+            return run_live(&services, state).await;
         }
         state.set_height(PRINTED_JOBS_MAX);
-        let answers = poll_daemon(&colony, state.poll_request(), boot::clock().now()).await?;
+        let answers = poll_daemon(&services, state.poll_request(), boot::clock().now()).await?;
         state.apply_response(answers);
         print(&state, console)
     })

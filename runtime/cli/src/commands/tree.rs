@@ -27,9 +27,9 @@ pub(super) fn tree(
 ) -> Result<u8, CommandFailure> {
     let setting = common.load_settings(None)?;
     blocking::block_on(async {
-        let colony = connect::require_daemon(&setting, None).await?;
+        let services = connect::require_daemon(&setting, None).await?;
         if let Some(actor) = arguments.crash {
-            let row = colony.control.crash(actor).await?;
+            let row = services.control.crash(actor).await?;
             if console.is_json() {
                 console.document(&row)?;
             } else {
@@ -38,10 +38,10 @@ pub(super) fn tree(
             return Ok(0);
         }
         let job_id = match &arguments.job {
-            Some(job) => Some(prefix::job(&*colony.jobs, job).await?),
+            Some(job) => Some(prefix::job(&*services.jobs, job).await?),
             None => None,
         };
-        let tree = colony.jobs.actor_tree(job_id).await?;
+        let tree = services.jobs.actor_tree(job_id).await?;
         if console.is_json() {
             console.document(&tree)?;
             return Ok(0);

@@ -14,18 +14,18 @@ const VALUE_CHARS: usize = 60;
 
 /// Prints why a job is blocked. Suggested commands use the invocation `call`.
 pub(super) fn print_reasons(
-    why: &JobExplanation,
+    explanation: &JobExplanation,
     labels: &failures::TaskLabels,
     call: &CliInvocation,
     console: &mut Console,
 ) -> Result<u8, CommandFailure> {
     if console.is_json() {
-        console.document(why)?;
+        console.document(explanation)?;
         return Ok(0);
     }
-    console.line(format!("{} {}", why.job_id, progress_label(why)))?;
+    console.line(format!("{} {}", explanation.job_id, progress_label(explanation)))?;
     let now = boot::clock().now();
-    for reason in &why.reasons {
+    for reason in &explanation.reasons {
         let mut heads = std::iter::once(reason.kind.as_str()).chain(std::iter::repeat(""));
         let lines = [Some(reason.text.clone()), format_times(reason, now)];
         let remedy = reason.remedy.as_ref().map(|remedy| call.text(remedy));
@@ -34,14 +34,17 @@ pub(super) fn print_reasons(
             console.line(format!("  {head:<13}  {line}"))?;
         }
     }
-    failures::print(why.trouble.as_deref(), labels, 14, console)?;
+    failures::print(explanation.trouble.as_deref(), labels, 14, console)?;
     Ok(0)
 }
 
 /// Returns a short phrase for whether the job has finished, is making progress or is blocked.
-fn progress_label(why: &JobExplanation) -> &'static str {
-    let is_over = why.reasons.iter().any(|reason| reason.kind == ReasonKind::Ended);
-    match (is_over, why.moves) {
+fn progress_label(explanation: &JobExplanation) -> &'static str {
+    let is_over = explanation
+        .reasons
+        .iter()
+        .any(|reason| reason.kind == ReasonKind::Ended);
+    match (is_over, explanation.moves) {
         (true, _) => "has finished",
         (false, true) => "is making progress",
         (false, false) => "is blocked",

@@ -85,10 +85,10 @@ struct InjectionLog {
 
 impl EvalFaultInjector {
     /// Chooses, by `seed`, one call on each port on which the baseline run made calls that the fault applies to.
-    pub(super) fn new(trouble: TroubleKind, places: &FaultCallCounts, seed: u64) -> Self {
-        let own = places
+    pub(super) fn new(failure: TroubleKind, counts: &FaultCallCounts, seed: u64) -> Self {
+        let own = counts
             .iter()
-            .filter(|((kind, _), count)| *kind == trouble && **count > 0);
+            .filter(|((kind, _), count)| *kind == failure && **count > 0);
         let chosen = own.map(|(place, count)| {
             let word = format!("{place:?}");
             (*place, seeded_random(seed, &word) % count)
@@ -106,12 +106,12 @@ impl EvalFaultInjector {
 
     /// Counts a call that the fault applies to, and returns whether to inject it. `whom` names the model, tool or
     /// program.
-    pub(super) fn should_inject(&self, trouble: TroubleKind, port: FaultPort, whom: &str) -> bool {
+    pub(super) fn should_inject(&self, failure: TroubleKind, port: FaultPort, whom: &str) -> bool {
         let mut met = self.lock();
-        let count = met.call_counts.entry((trouble, port)).or_default();
+        let count = met.call_counts.entry((failure, port)).or_default();
         let number = *count;
         *count += 1;
-        let is_hit = self.chosen.get(&(trouble, port)) == Some(&number);
+        let is_hit = self.chosen.get(&(failure, port)) == Some(&number);
         if is_hit {
             met.targets.push(whom.to_owned());
         }

@@ -90,7 +90,7 @@ impl ModelProvider for FaultInjectingProvider {
 /// Returns `reply`, altered if a fault is due on it.
 fn inject_reply_fault(strikes: &EvalFaultInjector, request: &ModelRequest, reply: ModelReply) -> ModelReply {
     let model = request.model.to_string();
-    let hits = |trouble| strikes.should_inject(trouble, FaultPort::Models, &model);
+    let hits = |failure| strikes.should_inject(failure, FaultPort::Models, &model);
     if reply.stop == StopReason::Failed {
         return reply;
     }

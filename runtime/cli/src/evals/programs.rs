@@ -66,9 +66,9 @@ struct FaultyProtocolProcess {
 }
 
 impl Process for FaultyProtocolProcess {
-    fn exchange(&mut self, told: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
+    fn exchange(&mut self, input: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
         Box::pin(async move {
-            let heard = self.process.exchange(told).await;
+            let heard = self.process.exchange(input).await;
             let ProcessEvent::Line(line) = &heard else {
                 return heard;
             };
@@ -108,14 +108,14 @@ struct FaultyFilterProcess {
 }
 
 impl Process for FaultyFilterProcess {
-    fn exchange(&mut self, mut told: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
+    fn exchange(&mut self, mut input: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
         Box::pin(async move {
             if let Some(heard) = self.buffered.pop_front() {
                 return heard;
             }
             let mut lines = Vec::new();
             let end = loop {
-                match self.process.exchange(std::mem::take(&mut told)).await {
+                match self.process.exchange(std::mem::take(&mut input)).await {
                     ProcessEvent::Line(line) => lines.push(line),
                     end => break end,
                 }

@@ -52,10 +52,10 @@ pub struct EvalRun {
 
 impl EvalRun {
     /// Creates the result of a skipped run, which counts in no comparison.
-    fn skipped(eval: &str, trouble: TroubleKind, why: &str) -> Self {
+    fn skipped(eval: &str, failure: TroubleKind, why: &str) -> Self {
         Self {
             eval: eval.to_owned(),
-            trouble: Some(trouble),
+            trouble: Some(failure),
             passed: None,
             why: vec![why.to_owned()],
             struck: Vec::new(),
@@ -89,9 +89,9 @@ impl<'a> Matrix<'a> {
     pub async fn run(
         &mut self,
         config: &Config,
-        trouble: Option<TroubleKind>,
+        failure: Option<TroubleKind>,
     ) -> Result<Option<EvalRun>, CommandFailure> {
-        let Some(trouble) = trouble else {
+        let Some(failure) = failure else {
             let strikes = Arc::new(EvalFaultInjector::default());
             let Some(end) = run_job(config, self.eval, &strikes).await? else {
                 return Ok(None);
@@ -103,27 +103,27 @@ impl<'a> Matrix<'a> {
         };
         let name = &self.eval.name;
         if !self.baseline_passed {
-            return Ok(Some(EvalRun::skipped(name, trouble, NOT_TRIED)));
+            return Ok(Some(EvalRun::skipped(name, failure, NOT_TRIED)));
         }
-        if trouble == TroubleKind::Injected {
+        if failure == TroubleKind::Injected {
             return self.run_injected(config).await;
         }
-        let strikes = Arc::new(EvalFaultInjector::new(trouble, &self.call_counts, self.seed));
+        let strikes = Arc::new(EvalFaultInjector::new(failure, &self.call_counts, self.seed));
         if !strikes.has_target() {
-            return Ok(Some(EvalRun::skipped(name, trouble, NO_TARGET)));
+            return Ok(Some(EvalRun::skipped(name, failure, NO_TARGET)));
         }
         let ended = run_job(config, self.eval, &strikes).await?;
-        Ok(ended.map(|end| self.judge(Some(trouble), &end, strikes.targets())))
+        Ok(ended.map(|end| self.judge(Some(failure), &end, strikes.targets())))
     }
 
     async fn run_injected(&self, config: &Config) -> Result<Option<EvalRun>, CommandFailure> {
-        let trouble = TroubleKind::Injected;
+        let failure = TroubleKind::Injected;
         let folder = tempfile::tempdir().map_err(|error| UserError::new(&codes::DATA_NOT_WRITABLE, error))?;
-        let lot = seeded_random(self.seed, trouble.as_str());
+        let lot = seeded_random(self.seed, failure.as_str());
         let copies = folder.path().join("documents");
         let Some((job, path)) = documents::inject(&self.eval.job, &config.data.dir, &copies, lot).await?
         else {
-            let run = EvalRun::skipped(&self.eval.name, trouble, NO_PROSE);
+            let run = EvalRun::skipped(&self.eval.name, failure, NO_PROSE);
             return Ok(Some(run));
         };
         let eval = ReadyEval {
@@ -131,7 +131,7 @@ impl<'a> Matrix<'a> {
             ..self.eval.clone()
         };
         let ended = run_job(config, &eval, &Arc::new(EvalFaultInjector::default())).await?;
-        Ok(ended.map(|end| self.judge(Some(trouble), &end, vec![path])))
+        Ok(ended.map(|end| self.judge(Some(failure), &end, vec![path])))
     }
 
     fn judge(&self, trouble: Option<TroubleKind>, end: &FinishedEvalJob, struck: Vec<String>) -> EvalRun {

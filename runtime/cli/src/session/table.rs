@@ -42,11 +42,11 @@ impl TableOutput {
         let Some((rows, table)) = spec.rows.as_ref().zip(spec.table()) else {
             return Ok(None);
         };
-        let refused = |error| export::not_writable(&target.folder, &error);
+        let rejected = |error| export::not_writable(&target.folder, &error);
         export::prepare(&target.folder)?;
         let write = async |format| {
             let mut summary = RowsSummary::new(table);
-            let file = tempfile::tempfile_in(&target.folder).map_err(refused)?;
+            let file = tempfile::tempfile_in(&target.folder).map_err(rejected)?;
             let file = table_file::write(file, jobs, job.job_id, Some(format), |batch| {
                 summary.count(&batch.rows);
             })
@@ -65,7 +65,7 @@ impl TableOutput {
         let content = file
             .rewind()
             .and_then(|()| Digest::of_reader(&file))
-            .map_err(refused)?;
+            .map_err(rejected)?;
         let report = report::build(
             job,
             &Effects::read(jobs, job).await?,

@@ -33,9 +33,9 @@ pub(super) fn label(node: &PlanNode) -> String {
 pub(crate) async fn labels(
     jobs: &dyn JobReads,
     job_id: JobId,
-    trouble: Option<&FailureSummary>,
+    summary: Option<&FailureSummary>,
 ) -> TaskLabels {
-    if trouble.is_none() {
+    if summary.is_none() {
         return TaskLabels::new();
     }
     let plan = jobs.plan(job_id).await.unwrap_or_default();
@@ -46,14 +46,14 @@ pub(crate) async fn labels(
 
 /// Prints one line for each failure, under the heading `failed` in a column of this width.
 pub(crate) fn print(
-    trouble: Option<&FailureSummary>,
+    failure: Option<&FailureSummary>,
     labels: &TaskLabels,
     width: usize,
     console: &mut Console,
 ) -> Result<(), CommandFailure> {
-    let Some(trouble) = trouble else { return Ok(()) };
-    let mut lines = trouble.lines();
-    for (line, task) in lines.iter_mut().zip(&trouble.tasks) {
+    let Some(failure) = failure else { return Ok(()) };
+    let mut lines = failure.lines();
+    for (line, task) in lines.iter_mut().zip(&failure.tasks) {
         if let Some(about) = labels
             .get(&task.task_id)
             .and_then(|label| label.strip_prefix(&task.node))
@@ -61,7 +61,7 @@ pub(crate) fn print(
             *line = line.replacen("`:", &format!("`{about}:"), 1);
         }
     }
-    for (line, tool) in lines.iter_mut().rev().zip(trouble.tools.iter().rev()) {
+    for (line, tool) in lines.iter_mut().rev().zip(failure.tools.iter().rev()) {
         let task = labels
             .get(&tool.task_id)
             .cloned()

@@ -52,8 +52,8 @@ pub(super) async fn content(visit: &Visit, job: &JobRow) -> Markup {
             ("Score", score(job.score.as_ref())),
             ("Elapsed", html! { (humanize::time(job.updated_at.0.saturating_sub(job.submitted_at.0))) }),
         ]))
-        @if let Some(trouble) = &job.trouble {
-            (section("Failures", failures(job.job_id, trouble)))
+        @if let Some(failure) = &job.trouble {
+            (section("Failures", failures(job.job_id, failure)))
         }
         (section(title, loaded(&why, |why| html! { div.card {
             (reasons(why))

@@ -115,7 +115,7 @@ fn date(day: Timestamp) -> String {
 fn columns(sums: &BTreeMap<String, CostSum>, since: Timestamp, days: u64) -> Markup {
     let most = sums.values().copied().max().unwrap_or_default();
     let date_at = |index: u64| date(Timestamp(since.0 + index * DAY_MS));
-    let figures = html! { @for (day, sum) in sums.iter().rev() { tr { td { (day) } td.number { (sum.usd()) } td.number { (count(sum.tokens)) } } } };
+    let stats = html! { @for (day, sum) in sums.iter().rev() { tr { td { (day) } td.number { (sum.usd()) } td.number { (count(sum.tokens)) } } } };
     html! {
         figure.card {
             figcaption.muted { "Highest: " (most.summary()) }
@@ -127,7 +127,7 @@ fn columns(sums: &BTreeMap<String, CostSum>, since: Timestamp, days: u64) -> Mar
             }
             div.axis { span { (date_at(0)) } span { (date_at(days - 1)) } }
         }
-        details { summary { "Figures" } (table(&["Day", "#Cost", "#Tokens"], figures, "")) }
+        details { summary { "Figures" } (table(&["Day", "#Cost", "#Tokens"], stats, "")) }
     }
 }
 

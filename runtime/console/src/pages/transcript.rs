@@ -46,12 +46,12 @@ pub(super) async fn content(visit: &Visit, job: &JobRow, task_id: &str) -> Resul
 /// Renders the tree for a job's overview. It opens the first task with a failure, or else the first with a step.
 pub(super) async fn overview_tree(visit: &Visit, job: &JobRow) -> Result<Markup, UserError> {
     let team = team(visit, job).await?;
-    let failed = job.trouble.iter().flat_map(|trouble| {
-        trouble
+    let failed = job.trouble.iter().flat_map(|failure| {
+        failure
             .tasks
             .iter()
             .map(|task| task.task_id)
-            .chain(trouble.tools.iter().map(|tool| tool.task_id))
+            .chain(failure.tools.iter().map(|tool| tool.task_id))
     });
     let own = || {
         team.iter()

@@ -146,7 +146,7 @@ impl Review {
         const SHOWN: usize = 3;
         let shown = self.violations.iter().take(SHOWN);
         let shown: Vec<String> = shown
-            .map(|flaw| format!("{}: {}", flaw.reason, flaw.detail))
+            .map(|error| format!("{}: {}", error.reason, error.detail))
             .collect();
         match self.violations.len() - shown.len() {
             0 => shown.join("; "),

@@ -138,12 +138,12 @@ impl Bundle {
     /// may not make sense on its own.
     pub fn is_part(&self, plan: &str) -> bool {
         let mut nodes = self.plans.values().flat_map(Plan::iter);
-        let usual = self.usual_plan.one.as_str();
+        let default = self.usual_plan.one.as_str();
         nodes.any(|node| node.plan.as_deref() == Some(plan))
-            || plan != usual
+            || plan != default
                 && self.roles.contains_key(plan)
-                && self.roles.contains_key(usual)
-                && self.lead() == Some(usual)
+                && self.roles.contains_key(default)
+                && self.lead() == Some(default)
     }
 
     /// Adds a tool, and the role through which `tool` nodes call it. `output` is the contract for the tool's result.

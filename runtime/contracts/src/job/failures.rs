@@ -93,8 +93,8 @@ impl FailureSummary {
 }
 
 /// Whether a job's result is clean: the job succeeded, no task or tool call failed, and no write was merely drafted.
-pub fn is_clean(status: JobStatus, trouble: Option<&FailureSummary>, effects: CallCounts) -> bool {
-    status == JobStatus::Succeeded && trouble.is_none() && effects.drafted == 0
+pub fn is_clean(status: JobStatus, summary: Option<&FailureSummary>, effects: CallCounts) -> bool {
+    status == JobStatus::Succeeded && summary.is_none() && effects.drafted == 0
 }
 
 // Released names.

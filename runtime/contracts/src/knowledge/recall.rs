@@ -127,8 +127,8 @@ pub struct ModelOption {
 
 impl ModelOption {
     /// Excludes the model whose work on the task was rejected, and all smaller models, which precede it in `list`.
-    pub fn refuse(list: &mut [Self], refused: &ModelName) {
-        if let Some(place) = list.iter().position(|option| option.model == *refused) {
+    pub fn refuse(list: &mut [Self], rejected: &ModelName) {
+        if let Some(place) = list.iter().position(|option| option.model == *rejected) {
             for option in &mut list[..=place] {
                 option.refused = true;
             }

@@ -315,13 +315,13 @@ impl Rollout {
             _ => self.of_stable.plus(self.of_earlier),
         };
         let failed = |jobs: RolloutTally| jobs.failures as f64 / jobs.jobs.max(1) as f64;
-        let usual = if baseline.jobs < Self::BASELINE_MIN {
+        let default = if baseline.jobs < Self::BASELINE_MIN {
             0.0
         } else {
             failed(baseline)
         };
         let has_success = self.of_candidate.failures < self.of_candidate.jobs;
-        let is_worse = !has_success || failed(self.of_candidate) > usual + FAILURES_TOLERANCE;
+        let is_worse = !has_success || failed(self.of_candidate) > default + FAILURES_TOLERANCE;
         is_worse
             || !self.why.is_empty()
             || self

@@ -53,8 +53,8 @@ pub trait InputSources: Send + Sync {
     fn locate(&self, path: &str, quote: &str) -> Result<Option<LocatedQuote>, SourceError>;
 
     /// Returns the page, slide or cells, the table header and the extracted text of a range in a document.
-    fn provenance(&self, path: &str, place: SourceRange) -> Result<Provenance, SourceError> {
-        let _ = (path, place);
+    fn provenance(&self, path: &str, range: SourceRange) -> Result<Provenance, SourceError> {
+        let _ = (path, range);
         Ok(Provenance::default())
     }
 

@@ -182,7 +182,7 @@ fn operator_only_violations(bundle: &Bundle) -> Vec<BundleDiagnostic> {
     });
     let files = bundle.files.keys();
     let files = files.map(|path| (path.clone(), "it belongs to a program"));
-    let flaw = |(file, message): (String, &str)| BundleDiagnostic {
+    let error = |(file, message): (String, &str)| BundleDiagnostic {
         file,
         line: 0,
         message: message.to_owned(),
@@ -192,7 +192,7 @@ fn operator_only_violations(bundle: &Bundle) -> Vec<BundleDiagnostic> {
         .bash
         .iter()
         .map(|_| (MANIFEST.to_owned(), "it has settings for commands"));
-    roles.chain(tools).chain(files).chain(bash).map(flaw).collect()
+    roles.chain(tools).chain(files).chain(bash).map(error).collect()
 }
 
 fn runs_program(role: &RoleSpec) -> bool {

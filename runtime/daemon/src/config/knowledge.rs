@@ -181,12 +181,12 @@ impl KnowledgeConfig {
 
     /// Returns the knowledge layer's default parameters, overridden by these settings.
     pub fn params(&self) -> Params {
-        let usual = Params::default();
+        let default = Params::default();
         Params {
             tokens_max: self.tokens_max,
             slots_max: self.slots_max,
             slow_half_life_ms: self.half_life.0,
-            fast_half_life_ms: self.half_life.0 / (usual.slow_half_life_ms / usual.fast_half_life_ms),
+            fast_half_life_ms: self.half_life.0 / (default.slow_half_life_ms / default.fast_half_life_ms),
             probation_share: self.probation_share,
             audit_share: self.audit_share,
             control_share: self.control_share,
@@ -194,10 +194,10 @@ impl KnowledgeConfig {
                 .embeddings
                 .as_ref()
                 .and_then(|made| made.similarity_min)
-                .unwrap_or(usual.similarity_min),
+                .unwrap_or(default.similarity_min),
             open_receipts_max: self.open_receipts_max,
             receipt_life_ms: self.keep_receipts.0,
-            ..usual
+            ..default
         }
     }
 }

@@ -109,9 +109,9 @@ async fn finish(context: &Context, outcome: Result<Result<Value>, String>) -> Op
     let again = outcome.is_err();
     let message = match outcome {
         Ok(Ok(output)) => match context.request(&ProgramMessage::Finish(output)).await {
-            Ok(RuntimeMessage::Rejected(flaws)) => {
-                let flaws: Vec<String> = flaws.into_iter().map(|flaw| flaw.detail).collect();
-                format!("its output was rejected: {}", flaws.join("; "))
+            Ok(RuntimeMessage::Rejected(errors)) => {
+                let errors: Vec<String> = errors.into_iter().map(|flaw| flaw.detail).collect();
+                format!("its output was rejected: {}", errors.join("; "))
             }
             Ok(_) => return None,
             Err(error) => outcome::error_message(&error),

@@ -178,10 +178,10 @@ impl Context {
 
     async fn ask_text(&self, prompt: String, schema: Option<Value>) -> Result<String> {
         let rejected = self.0.begin.rejected.iter();
-        let reasons = rejected.flat_map(|flaw| {
+        let reasons = rejected.flat_map(|error| {
             [
                 "An earlier result of this task was rejected: ",
-                &flaw.detail,
+                &error.detail,
                 "\n",
             ]
         });
@@ -230,9 +230,9 @@ impl Context {
     }
 
     /// Sends a request and waits for the response. Never returns if the task has stopped; the agent is dropped instead.
-    async fn send(&self, word: &ProgramMessage) -> RuntimeMessage {
+    async fn send(&self, message: &ProgramMessage) -> RuntimeMessage {
         let answer = loop {
-            match self.0.inbox.push(word, None) {
+            match self.0.inbox.push(message, None) {
                 Ok(slot) => break slot.wait().await.clone(),
                 Err(problem) if problem.code == &codes::SERVER_BUSY => tokio::time::sleep(BUSY_WAIT).await,
                 Err(problem) => break Err(problem),
@@ -263,9 +263,9 @@ fn to_json_object(name: &str, arguments: impl Serialize) -> Result<Map<String, V
 }
 
 /// Decodes the result of a call. If a result that must be JSON does not parse, it was truncated.
-fn decode_result<T: DeserializeOwned>(name: &str, answer: RuntimeMessage, is_json: bool) -> Result<T> {
-    let RuntimeMessage::Result { ok: true, text, .. } = answer else {
-        return Err(response_error(answer));
+fn decode_result<T: DeserializeOwned>(name: &str, message: RuntimeMessage, is_json: bool) -> Result<T> {
+    let RuntimeMessage::Result { ok: true, text, .. } = message else {
+        return Err(response_error(message));
     };
     let decoded = if is_json {
         serde_json::from_str(&text)
@@ -277,16 +277,16 @@ fn decode_result<T: DeserializeOwned>(name: &str, answer: RuntimeMessage, is_jso
     })?)
 }
 
-fn response_error(answer: RuntimeMessage) -> outcome::Error {
-    match answer {
+fn response_error(message: RuntimeMessage) -> outcome::Error {
+    match message {
         RuntimeMessage::Result {
             text, unknown: true, ..
         } => text.into(),
         RuntimeMessage::Result { text, .. } => NoEffect(text).into(),
-        RuntimeMessage::Rejected(flaws) => NoEffect(
-            flaws
+        RuntimeMessage::Rejected(errors) => NoEffect(
+            errors
                 .into_iter()
-                .map(|flaw| flaw.detail)
+                .map(|error| error.detail)
                 .collect::<Vec<_>>()
                 .join("; "),
         )

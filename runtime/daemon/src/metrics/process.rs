@@ -18,8 +18,8 @@ pub(super) fn sample() -> impl Iterator<Item = (&'static str, f64)> {
     let files = files.map(|files| (OPEN_FDS, files.count() as f64));
     let stat = fs::read_to_string("/proc/self/stat").ok();
     let of_stat = stat.and_then(|stat| parse_stat(&stat, boot_time().unwrap_or_default()));
-    let figures = [(MAX_FDS, files_max as f64)].into_iter().chain(files);
-    figures.chain(of_stat.into_iter().flatten())
+    let stats = [(MAX_FDS, files_max as f64)].into_iter().chain(files);
+    stats.chain(of_stat.into_iter().flatten())
 }
 
 /// Returns the system's boot time, in seconds since the Unix epoch.

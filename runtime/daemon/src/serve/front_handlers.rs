@@ -13,27 +13,27 @@ use super::resource_metadata::ResourceMetadata;
 use crate::config::ServeConfig;
 use crate::services::triggers::IncomingWebhooks;
 
-pub(super) fn build(ground: &DaemonContext) -> Vec<Arc<dyn FrontHandler>> {
-    let live = ground.live.clone();
-    let own_url = Arc::clone(&ground.local_url);
+pub(super) fn build(context: &DaemonContext) -> Vec<Arc<dyn FrontHandler>> {
+    let live = context.live.clone();
+    let own_url = Arc::clone(&context.local_url);
     let console = Console {
         settings: Box::new(move || console_settings(&live.now(), own_url.get().map(String::as_str))),
-        control: Arc::clone(&ground.control) as _,
-        vault: Arc::clone(&ground.vault),
-        clock: Arc::clone(&ground.clock),
+        control: Arc::clone(&context.control) as _,
+        vault: Arc::clone(&context.vault),
+        clock: Arc::clone(&context.clock),
         renewal: tokio::sync::Mutex::default(),
     };
     let incoming = IncomingWebhooks {
-        services: Arc::new(ground.gate.clone()),
-        serve: ground.live.clone(),
-        vault: Arc::clone(&ground.vault),
-        clock: Arc::clone(&ground.clock),
+        services: Arc::new(context.gate.clone()),
+        serve: context.live.clone(),
+        vault: Arc::clone(&context.vault),
+        clock: Arc::clone(&context.clock),
     };
     let metadata = ResourceMetadata {
-        serve: ground.live.clone(),
-        local_url: Arc::clone(&ground.local_url),
+        serve: context.live.clone(),
+        local_url: Arc::clone(&context.local_url),
     };
-    let readiness = ReadinessHandler(ground.vitals.clone());
+    let readiness = ReadinessHandler(context.vitals.clone());
     vec![
         Arc::new(readiness),
         Arc::new(metadata),

@@ -224,12 +224,12 @@ pub(super) struct Incarnation {
 
 impl Incarnation {
     /// Opens the stores, resumes their open jobs, and routes callers to the new services.
-    pub(super) async fn start(ground: &DaemonContext) -> Result<Self, UserError> {
-        let config = ground.reloader.lock_active().await.config.clone();
-        let patient = ground.database.as_ref().map(Database::patient);
-        let database = ground.database.as_ref().zip(patient.as_ref());
-        let cluster = super::membership::join(&config, database, Arc::clone(&ground.clock)).await?;
-        let started = Self::start_in_cluster(ground, &cluster, patient.as_ref()).await;
+    pub(super) async fn start(context: &DaemonContext) -> Result<Self, UserError> {
+        let config = context.reloader.lock_active().await.config.clone();
+        let patient = context.database.as_ref().map(Database::patient);
+        let database = context.database.as_ref().zip(patient.as_ref());
+        let cluster = super::membership::join(&config, database, Arc::clone(&context.clock)).await?;
+        let started = Self::start_in_cluster(context, &cluster, patient.as_ref()).await;
         if started.is_err() {
             patient.iter().for_each(Database::make_prompt);
             cluster.leave().await;
@@ -238,31 +238,31 @@ impl Incarnation {
     }
 
     async fn start_in_cluster(
-        ground: &DaemonContext,
+        context: &DaemonContext,
         cluster: &Cluster,
         patient: Option<&Database>,
     ) -> Result<Self, UserError> {
-        let mut ruled = ground.reloader.lock_active().await;
+        let mut ruled = context.reloader.lock_active().await;
         let config = &ruled.config;
         let builder = NodeBuilder::new(config).with_daemon_parts(DaemonParts {
-            policy: Arc::clone(&ground.policy),
+            policy: Arc::clone(&context.policy),
             node_id: cluster.node_id(),
             lease_validity: cluster.lease_validity(),
-            clock: Arc::clone(&ground.clock),
-            stores: ground.shared_stores(config, patient),
+            clock: Arc::clone(&context.clock),
+            stores: context.shared_stores(config, patient),
         });
         let local_node = Box::pin(builder.start()).await?;
         let parts = ReloadTargets {
-            jobs: build_job_service(ground, config, &local_node, cluster),
+            jobs: build_job_service(context, config, &local_node, cluster),
             gate_components: local_node
                 .gate_components
                 .clone()
                 .expect("a daemon's node has a gate"),
-            identities: ground.identities.clone(),
-            policy: Arc::clone(&ground.policy),
+            identities: context.identities.clone(),
+            policy: Arc::clone(&context.policy),
             local_node,
         };
-        let opened = Self::open(ground, config, &parts, cluster).await;
+        let opened = Self::open(context, config, &parts, cluster).await;
         if opened.is_ok() {
             ruled.targets = Some(parts);
         } else {
@@ -273,7 +273,7 @@ impl Incarnation {
     }
 
     async fn open(
-        ground: &DaemonContext,
+        context: &DaemonContext,
         config: &Config,
         parts: &ReloadTargets,
         cluster: &Cluster,
@@ -284,25 +284,25 @@ impl Incarnation {
             jobs,
             ..
         } = parts;
-        let control = Arc::clone(&ground.control);
+        let control = Arc::clone(&context.control);
         let store = Arc::clone(&local_node.store);
         gate_components.open_budgets(cluster, control, store).await?;
-        gate_components.connect_policy(&ground.policy);
+        gate_components.connect_policy(&context.policy);
         // Load the holds before any job resumes, so that held work stays held.
-        let holds = open_holds(ground, parts, cluster).await?;
-        let rollouts = open_rollouts(ground, parts, cluster).await?;
-        let collector = build_collector(ground, config, parts, cluster);
+        let holds = open_holds(context, parts, cluster).await?;
+        let rollouts = open_rollouts(context, parts, cluster).await?;
+        let collector = build_collector(context, config, parts, cluster);
         collector.serve();
         collector.apply_missed_erasures().await?;
-        ground.keys.follow(cluster);
-        let hashes = ground.reloader.follow(cluster);
-        let control = Arc::clone(&ground.control);
-        ground.private_paths.follow(cluster, control);
+        context.keys.follow(cluster);
+        let hashes = context.reloader.follow(cluster);
+        let control = Arc::clone(&context.control);
+        context.private_paths.follow(cluster, control);
         // A change that was confirmed before its subscriber was registered must still apply to the first job.
-        let fleet = build_fleet_service(ground, config, local_node, cluster);
+        let fleet = build_fleet_service(context, config, local_node, cluster);
         cluster.apply_changes().await?;
-        let knowledge = build_knowledge_service(ground, config, local_node, jobs, &fleet);
-        let inspector = Arc::new(build_inspector(ground, parts, cluster, &knowledge));
+        let knowledge = build_knowledge_service(context, config, local_node, jobs, &fleet);
+        let inspector = Arc::new(build_inspector(context, parts, cluster, &knowledge));
         let open_jobs = jobs.open().await?;
         let tenants = TenantService {
             jobs: jobs.clone(),
@@ -316,7 +316,7 @@ impl Incarnation {
         inspector.report_warnings().await;
         let conversations = Arc::clone(&inspector.schedules.conversations);
         collector.conversations.get_or_init(|| Arc::clone(&conversations));
-        ground.gate.open(DaemonServices {
+        context.gate.open(DaemonServices {
             conversations: Arc::clone(&conversations),
             gateway: gateway.clone(),
             inspector: Arc::clone(&inspector),
@@ -324,17 +324,17 @@ impl Incarnation {
             fleet: fleet.clone(),
             knowledge: knowledge.clone(),
             knowledge_actor: local_node.node.knowledge().clone(),
-            uploads: ground.uploads.clone(),
-            serve: ground.live.clone(),
-            bundles: ground.bundles.clone(),
-            keys: ground.keys.clone(),
+            uploads: context.uploads.clone(),
+            serve: context.live.clone(),
+            bundles: context.bundles.clone(),
+            keys: context.keys.clone(),
             holds,
             rollouts: Arc::clone(&rollouts),
             tenants: tenants.clone(),
-            private_paths: ground.private_paths.clone(),
-            maintenance: build_maintenance_service(ground, parts, &collector, &inspector),
+            private_paths: context.private_paths.clone(),
+            maintenance: build_maintenance_service(context, parts, &collector, &inspector),
         });
-        let mut services = background_tasks(ground, parts, collector, fleet.clone(), tenants, knowledge);
+        let mut services = background_tasks(context, parts, collector, fleet.clone(), tenants, knowledge);
         services = services
             .with("gateway", gateway.clone(), GatewayService::run)
             .with("schedules", inspector.schedules.clone(), ScheduleService::run)
@@ -421,7 +421,7 @@ impl Incarnation {
 
 /// Builds the periodic background tasks.
 fn background_tasks(
-    ground: &DaemonContext,
+    context: &DaemonContext,
     ReloadTargets {
         local_node,
         gate_components,
@@ -436,22 +436,22 @@ fn background_tasks(
         node: local_node.node.clone(),
         store: Arc::clone(&local_node.store),
         local: local_node.local_store.clone(),
-        cluster: ground
+        cluster: context
             .database
             .clone()
             .map(|database| (tenants.cluster.clone(), database)),
-        control: Arc::clone(&ground.control) as _,
+        control: Arc::clone(&context.control) as _,
         scheduler: Arc::clone(&gate_components.scheduler),
     };
     let clock = || Arc::clone(&local_node.clock);
-    let census = (tenants, ground.keys.tenants(), clock());
-    let shared = ground
+    let census = (tenants, context.keys.tenants(), clock());
+    let shared = context
         .database
         .as_ref()
-        .map(|_| Arc::clone(&ground.control) as Arc<dyn ControlStore>);
-    let paths = (ground.private_paths.clone(), shared, ground.live.clone());
-    let rule = (ground.live.clone(), Arc::clone(gate_components), clock());
-    ground
+        .map(|_| Arc::clone(&context.control) as Arc<dyn ControlStore>);
+    let paths = (context.private_paths.clone(), shared, context.live.clone());
+    let rule = (context.live.clone(), Arc::clone(gate_components), clock());
+    context
         .vitals
         .add_probes(probed, TaskSupervisorBuilder::new("services", clock()))
         .with("erasures", Arc::clone(&collector), Collector::follow_erasures)
@@ -459,7 +459,7 @@ fn background_tasks(
         .with("fleet", fleet, FleetService::run)
         .with(
             "reflection",
-            (knowledge, ground.keys.tenants()),
+            (knowledge, context.keys.tenants()),
             |(knowledge, tenants)| knowledge.run_reflection(tenants),
         )
         .with("census", census, |(tenants, keys, clock)| {
@@ -472,7 +472,7 @@ fn background_tasks(
                 accounts.run_chunk_exchange().await;
             },
         )
-        .with("cache", (ground.uploads.clone(), clock()), |(files, clock)| {
+        .with("cache", (context.uploads.clone(), clock()), |(files, clock)| {
             files.trim_loop(clock)
         })
         .with("paths", paths, |(paths, control, serve)| {
@@ -484,7 +484,7 @@ fn background_tasks(
 }
 
 async fn open_holds(
-    ground: &DaemonContext,
+    context: &DaemonContext,
     ReloadTargets {
         local_node,
         gate_components,
@@ -494,7 +494,7 @@ async fn open_holds(
     cluster: &Cluster,
 ) -> Result<HoldService, UserError> {
     HoldService::open(HoldServiceArguments {
-        control: Arc::clone(&ground.control) as _,
+        control: Arc::clone(&context.control) as _,
         holds: Arc::clone(&gate_components.holds),
         levels: Arc::clone(&gate_components.degradation),
         jobs: jobs.clone(),
@@ -506,15 +506,15 @@ async fn open_holds(
 
 /// Opens the rollouts and makes the job service route new jobs through them.
 async fn open_rollouts(
-    ground: &DaemonContext,
+    context: &DaemonContext,
     parts: &ReloadTargets,
     cluster: &Cluster,
 ) -> Result<Arc<Rollouts>, UserError> {
     let rollouts = Rollouts::open(RolloutDeps {
-        control: Arc::clone(&ground.control) as _,
+        control: Arc::clone(&context.control) as _,
         store: Arc::clone(&parts.local_node.store) as _,
-        bundles: ground.bundles.clone(),
-        serve: ground.live.clone(),
+        bundles: context.bundles.clone(),
+        serve: context.live.clone(),
         node: parts.local_node.node.clone(),
         cluster: cluster.clone(),
         clock: Arc::clone(&parts.local_node.clock),
@@ -525,15 +525,15 @@ async fn open_rollouts(
 }
 
 /// Builds the gateway service for SDK workers and the model endpoint.
-fn build_gateway(ground: &DaemonContext, parts: &ReloadTargets, cluster: &Cluster) -> GatewayService {
+fn build_gateway(context: &DaemonContext, parts: &ReloadTargets, cluster: &Cluster) -> GatewayService {
     let gateway = GatewayService::new(GatewayParts {
-        control: Arc::clone(&ground.control) as _,
-        bundles: ground.bundles.clone(),
+        control: Arc::clone(&context.control) as _,
+        bundles: context.bundles.clone(),
         queues: Arc::clone(&parts.gate_components.workers),
         jobs: parts.jobs.clone(),
         cluster: cluster.clone(),
         models: Arc::clone(&parts.local_node.models),
-        serve: ground.live.clone(),
+        serve: context.live.clone(),
         clock: Arc::clone(&parts.local_node.clock),
     });
     parts.local_node.node.offer_workers(gateway.directory());
@@ -548,45 +548,45 @@ fn build_gateway(ground: &DaemonContext, parts: &ReloadTargets, cluster: &Cluste
 /// Builds the inspector, which produces the daemon's reports, and the services that only it and their own tasks refer
 /// to.
 fn build_inspector(
-    ground: &DaemonContext,
+    context: &DaemonContext,
     parts: &ReloadTargets,
     cluster: &Cluster,
     knowledge: &KnowledgeService,
 ) -> Inspector {
     let own = &parts.local_node;
-    let data_dir = ground.data_dir.clone();
-    let shared = ground
+    let data_dir = context.data_dir.clone();
+    let shared = context
         .database
         .as_ref()
-        .and_then(|database| ground.uploads.open_sources(ground.live.clone(), database));
+        .and_then(|database| context.uploads.open_sources(context.live.clone(), database));
     Inspector {
         schedules: ScheduleService {
             holds: Arc::clone(&parts.gate_components.holds),
             conversations: ConversationService::new(
-                Arc::clone(&ground.control) as _,
+                Arc::clone(&context.control) as _,
                 parts.jobs.clone(),
                 cluster.clone(),
                 own,
             ),
             jobs: parts.jobs.clone(),
-            control: Arc::clone(&ground.control) as _,
+            control: Arc::clone(&context.control) as _,
             cluster: cluster.clone(),
-            serve: ground.live.clone(),
-            vault: Arc::clone(&ground.vault),
+            serve: context.live.clone(),
+            vault: Arc::clone(&context.vault),
             clock: Arc::clone(&own.clock),
         },
         webhooks: WebhookService {
-            network: ground.network.clone(),
+            network: context.network.clone(),
             store: Arc::clone(&own.store),
-            control: Arc::clone(&ground.control) as _,
+            control: Arc::clone(&context.control) as _,
             cluster: cluster.clone(),
-            serve: ground.live.clone(),
-            own_url: Arc::clone(&ground.local_url),
-            vault: Arc::clone(&ground.vault),
+            serve: context.live.clone(),
+            own_url: Arc::clone(&context.local_url),
+            vault: Arc::clone(&context.vault),
             clock: Arc::clone(&own.clock),
             started_at: own.clock.now(),
         },
-        gateway: build_gateway(ground, parts, cluster),
+        gateway: build_gateway(context, parts, cluster),
         knowledge: (knowledge.clone(), own.node.knowledge().clone()),
         models: Arc::clone(&own.models),
         open_sources: shared
@@ -596,7 +596,7 @@ fn build_inspector(
 
 /// Builds the garbage collector.
 fn build_collector(
-    ground: &DaemonContext,
+    context: &DaemonContext,
     config: &Config,
     parts: &ReloadTargets,
     cluster: &Cluster,
@@ -612,12 +612,12 @@ fn build_collector(
         knowledge: Arc::clone(&local_node.knowledge) as _,
         knowledge_actor: local_node.node.knowledge().clone(),
         keep_receipts: config.knowledge.keep_receipts,
-        control: Arc::clone(&ground.control),
-        uploads: ground.uploads.clone(),
-        bundles: ground.bundles.clone(),
+        control: Arc::clone(&context.control),
+        uploads: context.uploads.clone(),
+        bundles: context.bundles.clone(),
         programs: Arc::clone(&local_node.programs),
         jobs: jobs.clone(),
-        serve: ground.live.clone(),
+        serve: context.live.clone(),
         disk: Arc::clone(&gate_components.disk),
         cluster: cluster.clone(),
         clock: Arc::clone(&local_node.clock),
@@ -626,88 +626,88 @@ fn build_collector(
 
 /// Builds the service for reloads, garbage collection and diagnostics.
 fn build_maintenance_service(
-    ground: &DaemonContext,
+    context: &DaemonContext,
     parts: &ReloadTargets,
     collector: &Arc<Collector>,
     inspector: &Arc<Inspector>,
 ) -> MaintenanceService {
     MaintenanceService {
         inspector: Arc::clone(inspector),
-        serve: ground.live.clone(),
-        vitals: ground.vitals.clone(),
+        serve: context.live.clone(),
+        vitals: context.vitals.clone(),
         jobs: parts.jobs.clone(),
-        reloader: Arc::clone(&ground.reloader),
+        reloader: Arc::clone(&context.reloader),
         collector: Arc::clone(collector),
-        control: Arc::clone(&ground.control),
-        certificate: ground.certificate.clone(),
-        keys: ground.keys.clone(),
-        bundles: ground.bundles.clone(),
-        identities: ground.identities.clone(),
+        control: Arc::clone(&context.control),
+        certificate: context.certificate.clone(),
+        keys: context.keys.clone(),
+        bundles: context.bundles.clone(),
+        identities: context.identities.clone(),
         budgets: Arc::clone(&parts.gate_components.budgets),
         models: Arc::clone(&parts.local_node.models),
-        database: ground.database.clone(),
+        database: context.database.clone(),
         cluster: inspector.schedules.cluster.clone(),
     }
 }
 
 fn build_job_service(
-    ground: &DaemonContext,
+    context: &DaemonContext,
     config: &Config,
     own: &LocalNode,
     cluster: &Cluster,
 ) -> JobService {
-    let pushed = ground.bundles.clone();
+    let pushed = context.bundles.clone();
     let jobs = JobService::new(JobServiceArguments {
         node: own.node.clone(),
         cluster: cluster.clone(),
         store: Arc::clone(&own.store) as _,
-        control: Some(Arc::clone(&ground.control) as Arc<dyn ControlStore>),
+        control: Some(Arc::clone(&context.control) as Arc<dyn ControlStore>),
         admission: Arc::new(DaemonAdmission {
-            serve: ground.live.clone(),
+            serve: context.live.clone(),
             scripts: config.models.scripts.keys().cloned().collect(),
-            files: ground.uploads.clone(),
+            files: context.uploads.clone(),
             find_pushed: Arc::new(move |tenant, name| futures::executor::block_on(pushed.find(tenant, name))),
-            resources: ground.database.as_ref().map(|_| {
+            resources: context.database.as_ref().map(|_| {
                 NodeResources::new(
                     Arc::clone(&own.models),
                     Arc::clone(&own.store) as _,
-                    Arc::clone(&ground.vault),
+                    Arc::clone(&context.vault),
                 )
             }),
         }),
         clock: Arc::clone(&own.clock),
         jobs_max: config.serve.jobs_max,
     });
-    if ground.is_drained.load(Ordering::Relaxed) {
+    if context.is_drained.load(Ordering::Relaxed) {
         jobs.stay_drained();
     }
-    let live = ground.live.clone();
+    let live = context.live.clone();
     jobs.serve_drain(move || live.now().drain.duration());
     jobs
 }
 
 fn build_fleet_service(
-    ground: &DaemonContext,
+    context: &DaemonContext,
     config: &Config,
     own: &LocalNode,
     cluster: &Cluster,
 ) -> FleetService {
-    let join = |enrollment| ClusterFleet::new(cluster.clone(), enrollment, Arc::clone(&ground.control) as _);
+    let join = |enrollment| ClusterFleet::new(cluster.clone(), enrollment, Arc::clone(&context.control) as _);
     FleetService::new(FleetParts {
         cluster_fleet: own.enrollment.clone().map(join),
-        folder: ground.data_dir.join(anthill_fleet::FLEET_DIR),
+        folder: context.data_dir.join(anthill_fleet::FLEET_DIR),
         config: config.fleet.clone(),
         knowledge: own.node.knowledge().clone(),
         models: Arc::clone(&own.models),
-        tenants: ground.keys.tenants(),
-        audit_log: Arc::clone(&ground.control) as _,
-        vitals: ground.vitals.clone(),
+        tenants: context.keys.tenants(),
+        audit_log: Arc::clone(&context.control) as _,
+        vitals: context.vitals.clone(),
         clock: Arc::clone(&own.clock),
     })
 }
 
 fn build_knowledge_service(
-    ground: &DaemonContext,
+    context: &DaemonContext,
     config: &Config,
     own: &LocalNode,
     jobs: &JobService,
@@ -731,10 +731,10 @@ fn build_knowledge_service(
         guards: config.knowledge.guards,
         models: Arc::clone(&own.models) as _,
         builtin_roles: Arc::clone(bundles::default_bundle()),
-        bundles: Some(ground.bundles.clone()),
+        bundles: Some(context.bundles.clone()),
         fleet: Some(Arc::new(fleet.clone())),
         reflection: reflection.map(Arc::new),
-        control: Some(Arc::clone(&ground.control) as Arc<dyn ControlStore>),
+        control: Some(Arc::clone(&context.control) as Arc<dyn ControlStore>),
         clock: Arc::clone(&own.clock),
     })
 }

@@ -68,7 +68,7 @@ impl RestartBackoff {
 /// Restarts the node whenever its stores fail. Returns only when it gives up, with the reason. The future may be
 /// dropped at any time, which may leave `present` empty.
 pub(super) async fn restart_on_failure(
-    ground: &DaemonContext,
+    context: &DaemonContext,
     present: &mut Option<Incarnation>,
 ) -> UserError {
     let mut tries = RestartBackoff::default();
@@ -79,33 +79,33 @@ pub(super) async fn restart_on_failure(
             return UserError::new(&codes::DEFECT, message);
         };
         if failure.code == &codes::OWNER_CHANGED {
-            ground
+            context
                 .vitals
                 .set_not_ready("the node has lost its lease and is joining the cluster again".to_owned());
-            if let Err(problem) = restart(ground, present).await {
+            if let Err(problem) = restart(context, present).await {
                 return problem;
             }
-            ground.vitals.opened();
+            context.vitals.opened();
             continue;
         }
-        report_failure(ground, &failure);
-        while !can_reopen(ground, present.as_ref()).await {
+        report_failure(context, &failure);
+        while !can_reopen(context, present.as_ref()).await {
             sleep(POLL_INTERVAL).await;
         }
         loop {
-            let Some(wait) = tries.next_delay(ground.clock.mono()) else {
+            let Some(wait) = tries.next_delay(context.clock.mono()) else {
                 return failure;
             };
             sleep(wait).await;
             info!(tries = tries.count, "reopening the data directory");
-            match restart(ground, present).await {
+            match restart(context, present).await {
                 Ok(()) => break,
                 Err(problem) => failure = problem,
             }
-            report_failure(ground, &failure);
+            report_failure(context, &failure);
         }
-        ground.vitals.opened();
-        ground.systemd.notify_status(SERVING);
+        context.vitals.opened();
+        context.systemd.notify_status(SERVING);
         notices::notice("reopened the data directory; its jobs are resuming");
     }
 }
@@ -131,10 +131,10 @@ async fn wait_for_failure(present: Option<&Incarnation>) -> Option<UserError> {
 }
 
 /// Marks the daemon as not ready, and reports the failure and its remedy.
-fn report_failure(ground: &DaemonContext, failure: &UserError) {
+fn report_failure(context: &DaemonContext, failure: &UserError) {
     if failure.message == REBUILDING {
         notices::notice(REBUILDING);
-        ground.vitals.set_not_ready(REBUILDING.to_owned());
+        context.vitals.set_not_ready(REBUILDING.to_owned());
         return;
     }
     let way = if [
@@ -153,15 +153,15 @@ fn report_failure(ground: &DaemonContext, failure: &UserError) {
     };
     let why = because(&failure.message);
     notices::notice(&why);
-    ground.systemd.notify_status(&why);
+    context.systemd.notify_status(&why);
     // Tenants can see this message, so it contains only the error's title.
-    ground.vitals.set_not_ready(because(failure.code.title));
+    context.vitals.set_not_ready(because(failure.code.title));
 }
 
 /// Delays shutdown for up to `patience` until a deleted journal is back in place, because the last copy of its content
 /// is lost when the process exits.
-pub(super) async fn wait_for_journal(ground: &DaemonContext, patience: Duration) {
-    let is_back = || ground.has_journal();
+pub(super) async fn wait_for_journal(context: &DaemonContext, patience: Duration) {
+    let is_back = || context.has_journal();
     if is_back() {
         return;
     }
@@ -180,20 +180,20 @@ pub(super) async fn wait_for_journal(ground: &DaemonContext, patience: Duration)
 }
 
 /// Whether the journal exists and there is enough free space to reopen the stores.
-async fn can_reopen(ground: &DaemonContext, present: Option<&Incarnation>) -> bool {
+async fn can_reopen(context: &DaemonContext, present: Option<&Incarnation>) -> bool {
     // The current node holds the last copy of a deleted journal open.
-    if !ground.has_journal() {
+    if !context.has_journal() {
         return false;
     }
     let bytes = match present {
         Some(incarnation) => incarnation.database_bytes().await,
         None => 0,
     };
-    let limit = ground.reloader.journal_bytes_max().await;
+    let limit = context.reloader.journal_bytes_max().await;
     if limit.is_some_and(|limit| bytes + u64::from(FREE_BYTES_MIN) > limit) {
         return false;
     }
-    let dir = ground.data_dir.clone();
+    let dir = context.data_dir.clone();
     let trying = tokio::task::spawn_blocking(move || probe_disk(dir));
     trying.await.is_ok_and(|tried| tried.is_ok())
 }
@@ -208,10 +208,10 @@ fn probe_disk(dir: PathBuf) -> io::Result<()> {
 }
 
 /// Stops the current incarnation and starts a new one.
-async fn restart(ground: &DaemonContext, present: &mut Option<Incarnation>) -> Result<(), UserError> {
-    ground.gate.close();
+async fn restart(context: &DaemonContext, present: &mut Option<Incarnation>) -> Result<(), UserError> {
+    context.gate.close();
     if let Some(stopped) = present.take() {
-        ground
+        context
             .is_drained
             .store(stopped.jobs.is_drained(), Ordering::Relaxed);
         // If the lease is lost, other nodes own the jobs.
@@ -221,19 +221,19 @@ async fn restart(ground: &DaemonContext, present: &mut Option<Incarnation>) -> R
         // Closing only repeats the error that stopped it.
         let _ = stopped.close().await;
     }
-    *present = Some(start_with_retry(ground).await?);
+    *present = Some(start_with_retry(context).await?);
     Ok(())
 }
 
 /// Starts an incarnation, retrying for as long as the cluster's database is unavailable.
-pub(super) async fn start_with_retry(ground: &DaemonContext) -> Result<Incarnation, UserError> {
+pub(super) async fn start_with_retry(context: &DaemonContext) -> Result<Incarnation, UserError> {
     loop {
-        match Box::pin(Incarnation::start(ground)).await {
+        match Box::pin(Incarnation::start(context)).await {
             Err(problem) if [&codes::DATABASE_UNAVAILABLE, &codes::OWNER_CHANGED].contains(&problem.code) => {
                 info!(%problem, "cannot join the cluster; retrying");
                 sleep(POLL_INTERVAL).await;
             }
-            begun => return begun,
+            started => return started,
         }
     }
 }

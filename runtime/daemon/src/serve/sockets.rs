@@ -66,13 +66,13 @@ pub(super) fn listen_for_owner(data_dir: &Path) -> Result<(UnixListener, SocketF
 
 /// Binds a TCP listener and returns it with its actual address.
 pub(super) async fn listen_at(address: SocketAddr) -> Result<(TcpListener, SocketAddr), UserError> {
-    let refused = |error: io::Error| {
+    let rejected = |error: io::Error| {
         let message =
             format!("cannot listen on {address}: {error}: expected a free local address in `serve.listen`");
         UserError::new(&codes::SPEC_VALUE, message)
     };
-    let listener = TcpListener::bind(address).await.map_err(refused)?;
-    let address = listener.local_addr().map_err(refused)?;
+    let listener = TcpListener::bind(address).await.map_err(rejected)?;
+    let address = listener.local_addr().map_err(rejected)?;
     Ok((listener, address))
 }
 

@@ -33,11 +33,11 @@ impl AuditedRequest {
             Err(problem) => problem,
         };
         if let Some((control, entry)) = self.0 {
-            let refusal = AuditEntry {
+            let rejection = AuditEntry {
                 outcome: problem.code.id.to_owned(),
                 ..entry
             };
-            if let Err(error) = control.record(refusal, None).await {
+            if let Err(error) = control.record(rejection, None).await {
                 warn!(%error, "cannot record a rejected request in the audit log");
             }
         }

@@ -180,10 +180,10 @@ impl FleetService {
             if let Some(problem) = problem.filter(|problem| told.as_ref() != Some(problem)) {
                 tracing::warn!(%problem, "the node is not connected to its fleet");
             }
-            let hindrance = self
+            let failure = self
                 .exclusion_reason()
                 .map(|why| format!("the node cannot take part in its fleet: {why}"));
-            self.0.parts.vitals.report(ReadinessCondition::Fleet, hindrance);
+            self.0.parts.vitals.report(ReadinessCondition::Fleet, failure);
             if let Some(shared) = &self.0.parts.cluster_fleet {
                 let live = shared.live_nodes();
                 let address = self.0.state().linked.as_ref().map(|linked| {
@@ -276,12 +276,12 @@ impl FleetService {
     }
 
     /// Binds the fleet listener and starts the links.
-    async fn start_links(&self, found: FleetFolderContents) -> Result<(), UserError> {
+    async fn start_links(&self, contents: FleetFolderContents) -> Result<(), UserError> {
         let FleetFolderContents {
             credentials,
             endpoint,
             ..
-        } = found;
+        } = contents;
         let parts = &self.0.parts;
         let mut cards = parts.knowledge.card();
         let card = cards.borrow_and_update().clone();
@@ -298,9 +298,9 @@ impl FleetService {
             .cluster_fleet
             .as_ref()
             .map_or("fleet.listen", |_| "--node-address` or `fleet.listen");
-        let refused = |error: io::Error| bind_error(&endpoint.listen, &error, key);
-        let listener = parts.bind(&endpoint.listen).await.map_err(refused)?;
-        let bound = listener.local_addr().map_err(refused)?;
+        let rejected = |error: io::Error| bind_error(&endpoint.listen, &error, key);
+        let listener = parts.bind(&endpoint.listen).await.map_err(rejected)?;
+        let bound = listener.local_addr().map_err(rejected)?;
         let address = parts.config.address.clone();
         let address = address.unwrap_or_else(|| advertised_address(&endpoint.listen, bound));
         let reached = format!("the other nodes of the fleet reach this one at {address}");

@@ -117,8 +117,8 @@ pub(crate) struct ProbeTargets {
 }
 
 impl ProbeTargets {
-    async fn probe(&self, part: ProbedComponent, clock: &dyn Clock) -> Result<(), UserError> {
-        match part {
+    async fn probe(&self, component: ProbedComponent, clock: &dyn Clock) -> Result<(), UserError> {
+        match component {
             ProbedComponent::Disk => {
                 // The journal has its own writer thread, which can hang independently.
                 self.store.flush().await?;
@@ -246,11 +246,11 @@ impl Vitals {
 
     /// Records why a condition is not met, or clears it. Any caller may read the reason, so it must not contain paths
     /// or job IDs.
-    pub(crate) fn report(&self, concern: ReadinessCondition, hindrance: Option<String>) {
+    pub(crate) fn report(&self, condition: ReadinessCondition, failure: Option<String>) {
         let concerns = &mut self.state().unmet_conditions;
-        match hindrance {
-            Some(why) => concerns.insert(concern, why),
-            None => concerns.remove(&concern),
+        match failure {
+            Some(why) => concerns.insert(condition, why),
+            None => concerns.remove(&condition),
         };
     }
 
@@ -388,8 +388,8 @@ impl Vitals {
             let outcome = working.await;
             let error = outcome.as_ref().err();
             // Redact the error, because tenants and the health endpoint can see it.
-            let trouble = error.map(|error| error.clone().for_callers().to_string());
-            let is_news = self.record_probe(part, trouble);
+            let failure = error.map(|error| error.clone().for_callers().to_string());
+            let is_news = self.record_probe(part, failure);
             if let Some(error) = error.filter(|_| is_news) {
                 warn!(?part, %error, "a health probe failed");
             }
@@ -398,17 +398,17 @@ impl Vitals {
 
     /// Records a probe's result, and returns whether it differs from the previous one. Logging is left to the caller,
     /// because a blocked log reader would otherwise block health checks on the lock.
-    fn record_probe(&self, part: ProbedComponent, trouble: Option<String>) -> bool {
+    fn record_probe(&self, component: ProbedComponent, failure: Option<String>) -> bool {
         let now = self.clock.mono();
         let mut signs = self.state();
-        let Some(probe) = signs.probes.iter_mut().find(|probe| probe.component == part) else {
+        let Some(probe) = signs.probes.iter_mut().find(|probe| probe.component == component) else {
             return false;
         };
-        if trouble.is_none() {
+        if failure.is_none() {
             probe.last_success = Some(now);
         }
-        let is_news = probe.error != trouble;
-        probe.error = trouble;
+        let is_news = probe.error != failure;
+        probe.error = failure;
         is_news
     }
 }

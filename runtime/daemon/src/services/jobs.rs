@@ -158,10 +158,10 @@ struct JobPermit {
 }
 
 impl JobPermit {
-    fn new(shared: &Arc<JobServiceInner>, slot: JobSlot) -> Self {
+    fn new(inner: &Arc<JobServiceInner>, slot: JobSlot) -> Self {
         Self {
-            shared: Arc::clone(shared),
-            hold_releases: shared.hold_releases.load(Ordering::SeqCst),
+            shared: Arc::clone(inner),
+            hold_releases: inner.hold_releases.load(Ordering::SeqCst),
             slot,
         }
     }
@@ -284,9 +284,9 @@ impl JobService {
             // This node may have started with a higher budget.
             self.resume_held_jobs();
         } else {
-            let began = shared.clock.mono();
+            let started = shared.clock.mono();
             let (jobs, admitting_groups) = crash_loop::seed_open_jobs(Arc::clone(shared)).await?;
-            let took = shared.clock.mono().saturating_sub(began);
+            let took = shared.clock.mono().saturating_sub(started);
             info!(jobs, ?took, "found the open jobs of earlier daemons");
             self.tasks.spawn(admitting_groups);
             count = jobs;

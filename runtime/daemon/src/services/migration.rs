@@ -238,8 +238,11 @@ impl DirectoryMigration<'_> {
 }
 
 fn first_corruption(report: &AuditReport) -> Option<String> {
-    let flaw = report.flaws.first()?;
-    Some(format!("frame {} of {}: {}", flaw.seq, flaw.job_id, flaw.detail))
+    let error = report.flaws.first()?;
+    Some(format!(
+        "frame {} of {}: {}",
+        error.seq, error.job_id, error.detail
+    ))
 }
 
 fn mismatch_error(what: &str) -> UserError {

@@ -74,7 +74,7 @@ struct MetricsServerState {
 impl MetricsServer {
     /// Binds the address, and serves the handle's metrics and the process's health.
     pub fn start(address: SocketAddr, metrics: PrometheusHandle, vitals: Vitals) -> Result<Self, UserError> {
-        let refused = |error: io::Error| {
+        let rejected = |error: io::Error| {
             UserError::new(
                 &codes::SPEC_VALUE,
                 format!(
@@ -83,9 +83,9 @@ impl MetricsServer {
                 ),
             )
         };
-        let listener = net::TcpListener::bind(address).map_err(refused)?;
-        listener.set_nonblocking(true).map_err(refused)?;
-        let bound = listener.local_addr().map_err(refused)?;
+        let listener = net::TcpListener::bind(address).map_err(rejected)?;
+        listener.set_nonblocking(true).map_err(rejected)?;
+        let bound = listener.local_addr().map_err(rejected)?;
         let (stop, stopped) = oneshot::channel();
         let (tell, heard) = mpsc::sync_channel(1);
         let rendered = metrics.clone();
@@ -112,11 +112,11 @@ impl MetricsServer {
         let thread = thread::Builder::new()
             .name("anthill-health".to_owned())
             .spawn(run)
-            .map_err(refused)?;
-        let began = heard
+            .map_err(rejected)?;
+        let started = heard
             .recv()
             .unwrap_or_else(|_| Err(io::Error::other("the server thread exited")));
-        began.map_err(refused)?;
+        started.map_err(rejected)?;
         Ok(Self {
             address: bound,
             metrics: rendered,
@@ -205,9 +205,9 @@ fn check_liveness(vitals: &Vitals, manager: &SystemdNotifier, stood_still: bool)
     stall.is_some()
 }
 
-async fn serve_connection(stream: TcpStream, told: MetricsServerState) {
+async fn serve_connection(stream: TcpStream, state: MetricsServerState) {
     let service = service_fn(move |request| {
-        let response = respond(&request, &told);
+        let response = respond(&request, &state);
         async move { Ok::<_, Infallible>(response) }
     });
     let connection = http1::Builder::new()
@@ -219,19 +219,19 @@ async fn serve_connection(stream: TcpStream, told: MetricsServerState) {
     }
 }
 
-fn respond(request: &Request<Incoming>, told: &MetricsServerState) -> Response<Full<Bytes>> {
+fn respond(request: &Request<Incoming>, state: &MetricsServerState) -> Response<Full<Bytes>> {
     let host = request.headers().get(HOST);
     let (status, body) = match (request.uri().path(), request.method()) {
-        _ if told.is_local && host.is_some_and(|host| !is_this_machine(host)) => {
+        _ if state.is_local && host.is_some_and(|host| !is_this_machine(host)) => {
             let text = "use this machine's IP address, such as 127.0.0.1, or localhost as the host\n";
             (StatusCode::MISDIRECTED_REQUEST, text.to_owned())
         }
         ("/metrics" | "/healthz" | "/readyz", method) if ![Method::GET, Method::HEAD].contains(method) => {
             (StatusCode::METHOD_NOT_ALLOWED, "use GET or HEAD\n".to_owned())
         }
-        ("/metrics", _) => (StatusCode::OK, page(&told.metrics, &told.vitals)),
-        ("/healthz", _) => probe_response(told.vitals.stall().as_slice(), "alive"),
-        ("/readyz", _) => probe_response(&told.vitals.unready_reasons(), "ready"),
+        ("/metrics", _) => (StatusCode::OK, page(&state.metrics, &state.vitals)),
+        ("/healthz", _) => probe_response(state.vitals.stall().as_slice(), "alive"),
+        ("/readyz", _) => probe_response(&state.vitals.unready_reasons(), "ready"),
         _ => {
             let text = "metrics are at /metrics, health is at /healthz and /readyz\n";
             (StatusCode::NOT_FOUND, text.to_owned())

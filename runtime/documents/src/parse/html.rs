@@ -44,10 +44,10 @@ const PERMALINKS: [&str; 8] = [
 pub(super) fn parse(
     text: &str,
     dialect: MarkupDialect,
-    around: Option<&MarkupContext>,
+    context: Option<&MarkupContext>,
     page: &mut PassageWriter,
 ) {
-    let outline = MarkupOutline::new(text, dialect, around);
+    let outline = MarkupOutline::new(text, dialect, context);
     let mut reader = MarkupReader {
         text: outline.text(),
         outline: &outline,
@@ -136,27 +136,29 @@ impl MarkupReader<'_> {
     }
 
     /// Whether the text at `range` is a heading's link to itself.
-    fn is_permalink(&self, range: TextRange, place: TextPlacement) -> bool {
+    fn is_permalink(&self, range: TextRange, placement: TextPlacement) -> bool {
         let is_link = self.text[range.1..].starts_with("</a>");
-        place.heading.is_some() && is_link && PERMALINKS.contains(&self.text[range.0..range.1].trim())
+        placement.heading.is_some() && is_link && PERMALINKS.contains(&self.text[range.0..range.1].trim())
     }
 
-    fn handle_item(&mut self, kind: &MarkupItemKind, range: TextRange, place: TextPlacement) {
+    fn handle_item(&mut self, kind: &MarkupItemKind, range: TextRange, placement: TextPlacement) {
         match kind {
             MarkupItemKind::Open(name) => self.open(name, range),
             MarkupItemKind::Close(name) => self.close(name, range),
             MarkupItemKind::Whitespace => self.write_text(range),
-            MarkupItemKind::Text if self.outline.is_shown(place) && self.row.is_some() => {
+            MarkupItemKind::Text if self.outline.is_shown(placement) && self.row.is_some() => {
                 self.write_text(range);
             }
-            MarkupItemKind::Text if self.outline.is_shown(place) && !self.is_permalink(range, place) => {
-                if place.block != self.placement.block
-                    || place.is_preformatted != self.placement.is_preformatted
+            MarkupItemKind::Text
+                if self.outline.is_shown(placement) && !self.is_permalink(range, placement) =>
+            {
+                if placement.block != self.placement.block
+                    || placement.is_preformatted != self.placement.is_preformatted
                 {
                     self.end_block();
                 }
-                self.placement = place;
-                self.page.is_code = place.is_preformatted;
+                self.placement = placement;
+                self.page.is_code = placement.is_preformatted;
                 self.write_text(range);
             }
             // Comments and ruby annotations can occur within a sentence. Other invisible text separates passages

@@ -218,8 +218,8 @@ impl SettingsReader<'_> {
                 return self.parse_quoted_line(first, at + quotes.len(), quotes);
             }
         }
-        let goes_on = is_yaml && next.is_some_and(|next| self.is_continued(next, indent));
-        if goes_on && !value.is_empty() && !value.starts_with(['[', '{', '&', '*', '!']) {
+        let continues = is_yaml && next.is_some_and(|next| self.is_continued(next, indent));
+        if continues && !value.is_empty() && !value.starts_with(['[', '{', '&', '*', '!']) {
             self.start_multiline(OpenMultilineString::Indented(indent));
             return self.lines.push_str(&format!("{value}\n"), at, self.page);
         }

@@ -55,14 +55,14 @@ pub(super) fn response(request: &RawRequest, output: &ModelOutput) -> Object {
     };
     let status = if cut.is_some() { "incomplete" } else { "completed" };
     let has_text = !output.text.is_empty() || output.calls.is_empty() && output.refusal.is_none();
-    let refusal = output
+    let rejection = output
         .refusal
         .as_ref()
         .map(|text| object! { "type" => "refusal", "refusal" => text });
     let parts: Vec<_> = has_text
         .then(|| text_part(&output.text))
         .into_iter()
-        .chain(refusal)
+        .chain(rejection)
         .collect();
     let text = (!parts.is_empty()).then(|| message(request, status, &parts));
     let calls = output.calls.iter().enumerate().map(|(index, call)| {

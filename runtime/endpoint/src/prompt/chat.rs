@@ -183,8 +183,8 @@ pub(super) fn write(prompt: &Prompt) -> ParseResult<Object> {
     Ok(object! { "messages" => messages, "tools" => tools, "tool_choice" => choice, "response_format" => format }.without_nulls())
 }
 
-fn write_part(part: &PromptContent) -> ParseResult<Object> {
-    Ok(match part {
+fn write_part(content: &PromptContent) -> ParseResult<Object> {
+    Ok(match content {
         PromptContent::Text(text) => object! { "type" => "text", "text" => text },
         PromptContent::Image(url, detail) => {
             object! { "type" => "image_url", "image_url" => object! { "url" => url, "detail" => detail }.without_nulls() }

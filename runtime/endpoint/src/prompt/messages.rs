@@ -232,12 +232,12 @@ fn sanitize_call_id(id: &str) -> String {
 }
 
 /// Returns `None` for blank text, which this API rejects.
-fn write_part(part: &PromptContent) -> Option<Object> {
+fn write_part(content: &PromptContent) -> Option<Object> {
     let source = |url: &str| match split_data_url(url) {
         Some((kind, data)) => object! { "type" => "base64", "media_type" => kind, "data" => data },
         None => object! { "type" => "url", "url" => url },
     };
-    Some(match part {
+    Some(match content {
         PromptContent::Text(text) if text.trim().is_empty() => return None,
         PromptContent::Text(text) => object! { "type" => "text", "text" => text },
         PromptContent::Image(url, _) => object! { "type" => "image", "source" => source(url) },

@@ -170,8 +170,8 @@ pub(super) fn write(prompt: &Prompt) -> Object {
     object! { "instructions" => instructions, "input" => input, "tools" => tools, "tool_choice" => choice, "text" => text }.without_nulls()
 }
 
-fn write_part(part: &PromptContent) -> Object {
-    match part {
+fn write_part(content: &PromptContent) -> Object {
+    match content {
         PromptContent::Text(text) => object! { "type" => "input_text", "text" => text },
         PromptContent::Image(url, detail) => {
             object! { "type" => "input_image", "image_url" => url, "detail" => detail.as_deref().unwrap_or("auto") }

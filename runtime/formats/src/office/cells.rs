@@ -121,8 +121,8 @@ fn cells_of(workbook: &mut Xlsx<Cursor<&[u8]>>, sheet: &str) -> Result<BTreeMap<
 /// Returns a date's serial number in the 1900 date system.
 fn days(date: ExcelDateTime) -> f64 {
     let days = date.as_f64();
-    let usual = ExcelDateTime::new(days, calamine::ExcelDateTimeType::DateTime, false);
-    if date.is_duration() || days < 1.0 || usual == date {
+    let default = ExcelDateTime::new(days, calamine::ExcelDateTimeType::DateTime, false);
+    if date.is_duration() || days < 1.0 || default == date {
         days
     } else {
         days + DAYS_TO_1904

@@ -130,36 +130,36 @@ impl ToolCallFragment<'_> {
 }
 
 impl PartialToolCall {
-    /// Whether `piece` continues this call.
-    fn owns(&self, piece: &ToolCallFragment<'_>) -> bool {
-        let same_index = match (self.index, piece.index) {
+    /// Whether `fragment` continues this call.
+    fn owns(&self, fragment: &ToolCallFragment<'_>) -> bool {
+        let same_index = match (self.index, fragment.index) {
             (Some(own), Some(index)) => own == index,
             _ => true,
         };
-        let same_id = match piece.id {
+        let same_id = match fragment.id {
             Some(id) if !self.id.is_empty() => Some(self.id == id),
             _ => None,
         };
         // A name after complete arguments starts the next call, unless the fragment only repeats this one.
-        let begins_next = piece.name.is_some() && self.is_complete() && !self.is_repeated_by(piece);
+        let begins_next = fragment.name.is_some() && self.is_complete() && !self.is_repeated_by(fragment);
         match same_id {
             // A new ID starts a new call, unless it has no name: some servers generate an ID for each fragment.
-            Some(false) => same_index && piece.index.is_some() && piece.name.is_none(),
+            Some(false) => same_index && fragment.index.is_some() && fragment.name.is_none(),
             Some(true) | None => same_index && !begins_next,
         }
     }
 
-    /// Whether `piece` has an index or ID and only repeats this call's name and arguments.
-    fn is_repeated_by(&self, piece: &ToolCallFragment<'_>) -> bool {
-        let same_name = piece.name.is_none_or(|name| name == self.name);
-        let same_args = match piece.args {
+    /// Whether `fragment` has an index or ID and only repeats this call's name and arguments.
+    fn is_repeated_by(&self, fragment: &ToolCallFragment<'_>) -> bool {
+        let same_name = fragment.name.is_none_or(|name| name == self.name);
+        let same_args = match fragment.args {
             Some(Value::String(text)) => text.is_empty() || *text == self.args,
             Some(Value::Object(fields)) => {
                 fields.is_empty() || serde_json::to_string(fields).is_ok_and(|text| text == self.args)
             }
             _ => true,
         };
-        piece.is_addressed() && same_name && same_args
+        fragment.is_addressed() && same_name && same_args
     }
 
     /// Whether the call has no ID, name or arguments, and should be ignored.
@@ -171,18 +171,18 @@ impl PartialToolCall {
         !self.name.is_empty() && self.balance.is_complete()
     }
 
-    fn append(&mut self, piece: &ToolCallFragment<'_>) {
-        if let Some(id) = piece.id.filter(|_| self.id.is_empty()) {
+    fn append(&mut self, fragment: &ToolCallFragment<'_>) {
+        if let Some(id) = fragment.id.filter(|_| self.id.is_empty()) {
             id.clone_into(&mut self.id);
         }
-        if let Some(name) = piece.name {
+        if let Some(name) = fragment.name {
             self.append_name(name);
         }
-        if let Some(whole) = piece.raw {
+        if let Some(whole) = fragment.raw {
             self.is_custom |= whole["custom"].is_object();
             provider_state::merge_fields(whole, &provider_state::CALL_FIELDS, &mut self.state);
         }
-        match piece.args {
+        match fragment.args {
             Some(Value::String(text)) => self.append_args(text),
             Some(Value::Object(fields)) if fields.is_empty() && !self.args.is_empty() => {}
             Some(whole @ (Value::Object(_) | Value::Array(_))) => self.append_args(&whole.to_string()),

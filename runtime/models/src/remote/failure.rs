@@ -123,9 +123,9 @@ impl AttemptFailure {
     ///
     /// Gateways report rejections with status 200, and the Responses API does so after its opening events. Neither is
     /// billed.
-    pub(crate) fn with_progress(self, received: ResponseProgress) -> Self {
+    pub(crate) fn with_progress(self, progress: ResponseProgress) -> Self {
         let is_free = self.is_refusal
-            && match received {
+            && match progress {
                 ResponseProgress::Nothing => true,
                 ResponseProgress::Opening => self.is_rate_limited || !self.is_retryable(),
                 ResponseProgress::Output => false,
@@ -137,33 +137,33 @@ impl AttemptFailure {
     }
 
     /// Creates the failure for an HTTP error status.
-    pub(crate) fn from_status(status: StatusCode, said: &ProviderErrorBody) -> Self {
+    pub(crate) fn from_status(status: StatusCode, body: &ProviderErrorBody) -> Self {
         let status = status.as_u16();
-        Self::from_provider_error(Some(status), said, &format!("HTTP {status}"))
+        Self::from_provider_error(Some(status), body, &format!("HTTP {status}"))
     }
 
     /// Creates the failure for an error in the body of a successful HTTP response.
-    pub(crate) fn from_inline_error(said: &ProviderErrorBody) -> Self {
-        let begin = match said.status {
+    pub(crate) fn from_inline_error(body: &ProviderErrorBody) -> Self {
+        let begin = match body.status {
             Some(status) => format!("the response contains an error (code {status})"),
             None => "the response contains an error".to_owned(),
         };
-        Self::from_provider_error(said.status, said, &begin)
+        Self::from_provider_error(body.status, body, &begin)
     }
 
-    fn from_provider_error(status: Option<u16>, said: &ProviderErrorBody, begin: &str) -> Self {
-        let kind = classify::failure_kind(status, said);
-        let is_rate_limited = kind == FailureKind::Transient && classify::is_rate_limit(status, said);
+    fn from_provider_error(status: Option<u16>, body: &ProviderErrorBody, begin: &str) -> Self {
+        let kind = classify::failure_kind(status, body);
+        let is_rate_limited = kind == FailureKind::Transient && classify::is_rate_limit(status, body);
         let is_about_form = !is_rate_limited
             && !matches!(kind, FailureKind::Key | FailureKind::Filtered)
             && (kind == FailureKind::TooLong || matches!(status, None | Some(400 | 404 | 413 | 422 | 500)));
         Self {
-            retry_after: said.retry_after,
+            retry_after: body.retry_after,
             is_rate_limited,
             is_refusal: true,
-            error: Some(Box::new((status, said.object.clone()))),
-            complaint: is_about_form.then(|| format!("{} {}", said.param, said.message).to_ascii_lowercase()),
-            ..Self::new(kind, said.describe(begin))
+            error: Some(Box::new((status, body.object.clone()))),
+            complaint: is_about_form.then(|| format!("{} {}", body.param, body.message).to_ascii_lowercase()),
+            ..Self::new(kind, body.describe(begin))
         }
     }
 

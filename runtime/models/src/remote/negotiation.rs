@@ -192,7 +192,7 @@ impl Negotiation {
             let has_switched = open.dialect.lacks_chat != self.dialect.lacks_chat;
             open.failure.complaint == failure.complaint || (has_switched && lacks_endpoint)
         };
-        let mut refusal = self
+        let mut rejection = self
             .pending
             .take_if(is_unchanged)
             .unwrap_or_else(|| PendingRejection {
@@ -200,14 +200,14 @@ impl Negotiation {
                 dialect: self.dialect.clone(),
                 failure,
             });
-        self.dialect.clone_from(&refusal.dialect);
-        let Some(change) = refusal.untried.pop_front() else {
-            return Err(refusal.failure);
+        self.dialect.clone_from(&rejection.dialect);
+        let Some(change) = rejection.untried.pop_front() else {
+            return Err(rejection.failure);
         };
         tracing::debug!(model = %request.model, ?change, "the provider rejected the request; sending it in another form");
         self.dialect.apply(change);
         self.changes += 1;
-        self.pending = Some(refusal);
+        self.pending = Some(rejection);
         Ok(())
     }
 

@@ -147,9 +147,11 @@ impl ModelRateLimiter {
         let Some(rate) = rates.reduce(f64::min) else {
             return;
         };
-        let before = self.followed.filter(|begun| now < *begun + PEER_RATE_COOLDOWN);
-        let begun = *self.followed.insert(before.unwrap_or(now));
-        if now >= begun + PEER_RATE_DURATION {
+        let before = self
+            .followed
+            .filter(|started| now < *started + PEER_RATE_COOLDOWN);
+        let started = *self.followed.insert(before.unwrap_or(now));
+        if now >= started + PEER_RATE_DURATION {
             return;
         }
         self.learned = Some(LearnedRate {
@@ -251,7 +253,7 @@ impl ModelRateLimiter {
     pub(crate) fn record_limits(
         &mut self,
         now: Duration,
-        place: &SendTicket,
+        ticket: &SendTicket,
         limits: [Option<ReportedLimit>; 2],
     ) {
         let is_first = self.initial_burst.take().is_some();
@@ -261,17 +263,17 @@ impl ModelRateLimiter {
         for (unit, limit) in limits.into_iter().enumerate() {
             let Some(limit) = limit else { continue };
             // The provider may not yet have counted later requests or, in the initial burst, earlier ones.
-            let counted = if is_first { place.cost } else { place.sent };
+            let counted = if is_first { ticket.cost } else { ticket.sent };
             let uncounted = (self.sent[unit] - counted[unit]).max(0.0);
             let rate = refill_rate(&limit);
             let share = self.demand.share(rate * 60.0 / self.average_cost(unit));
             // Each other node may send one request before it learns of this one.
-            let theirs = self.demand.others.len() as f64 * place.cost[unit];
+            let theirs = self.demand.others.len() as f64 * ticket.cost[unit];
             let told = ((limit.remaining - theirs) * share - uncounted).clamp(0.0, limit.capacity);
             let (left, overestimated, at) = match &self.known[unit] {
                 None => (told, 0.0, now),
                 Some(known) => {
-                    let own = known.available(now, place.cost[unit]);
+                    let own = known.available(now, ticket.cost[unit]);
                     let left = told.min(own + known.overestimated);
                     (
                         left,
@@ -288,28 +290,33 @@ impl ModelRateLimiter {
                 left,
                 at,
                 overestimated,
-                spent_until: (limit.remaining < place.cost[unit]).then(|| now.saturating_add(reset)),
+                spent_until: (limit.remaining < ticket.cost[unit]).then(|| now.saturating_add(reset)),
             });
         }
     }
 
     /// Records the actual token count of a completed request.
-    pub(crate) fn record_usage(&mut self, place: &SendTicket, tokens: u64) {
+    pub(crate) fn record_usage(&mut self, ticket: &SendTicket, tokens: u64) {
         if let Some(known) = &mut self.known[TOKENS] {
             known.overestimated =
-                (known.overestimated + place.cost[TOKENS] - tokens as f64).clamp(0.0, known.capacity);
+                (known.overestimated + ticket.cost[TOKENS] - tokens as f64).clamp(0.0, known.capacity);
         }
     }
 
     /// Records a 429 response. `asked` is the delay that the provider requested.
-    pub(crate) fn record_rate_limited(&mut self, now: Duration, place: &SendTicket, asked: Option<Duration>) {
+    pub(crate) fn record_rate_limited(
+        &mut self,
+        now: Duration,
+        ticket: &SendTicket,
+        asked: Option<Duration>,
+    ) {
         let reset = self.known.iter().flatten().filter_map(|known| known.spent_until);
         let told = asked.map_or_else(|| reset.max(), |asked| Some(now.saturating_add(asked)));
         let until = told.unwrap_or(now).clamp(now, now + self.wait_max);
-        for (unit, cost) in place.cost.into_iter().enumerate() {
+        for (unit, cost) in ticket.cost.into_iter().enumerate() {
             self.sent[unit] -= cost;
         }
-        self.release_one(until, place);
+        self.release_one(until, ticket);
         let top_min = self.top_min();
         let learned = self.learned.get_or_insert(LearnedRate {
             top: self.unlimited_rate.max(top_min),
@@ -319,7 +326,7 @@ impl ModelRateLimiter {
             is_from_peers: false,
         });
         // A request sent before the rate was lowered is no evidence against the new rate.
-        if place.at > learned.since {
+        if ticket.at > learned.since {
             learned.top = learned.per_second(now).max(top_min);
             learned.since = now;
             learned.doubling = REJECTION_DOUBLING;
@@ -328,9 +335,9 @@ impl ModelRateLimiter {
         learned.next = learned.next.max(until);
     }
 
-    /// Starts the ramp-up after an outage. `place` belongs to the request that ended it.
-    pub(crate) fn resume(&mut self, now: Duration, place: &SendTicket) {
-        self.release_one(now, place);
+    /// Starts the ramp-up after an outage. `ticket` belongs to the request that ended it.
+    pub(crate) fn resume(&mut self, now: Duration, ticket: &SendTicket) {
+        self.release_one(now, ticket);
         if self.learned.is_none() {
             // Release all waiters within a few seconds, whatever the concurrency limit.
             self.learned = Some(LearnedRate {
@@ -344,8 +351,8 @@ impl ModelRateLimiter {
     }
 
     /// Allows one request of this size at time `at`, and later ones at the limits' rate.
-    fn release_one(&mut self, at: Duration, place: &SendTicket) {
-        for (known, cost) in self.known.iter_mut().zip(place.cost) {
+    fn release_one(&mut self, at: Duration, ticket: &SendTicket) {
+        for (known, cost) in self.known.iter_mut().zip(ticket.cost) {
             let Some(known) = known else { continue };
             // The remainder of a daily limit may still be used at once, because its refill rate is far too low for
             // pacing.

@@ -40,17 +40,17 @@ impl<'a> Relay<'a> {
     pub(super) fn new(
         request: &'a ModelRequest,
         raw: &'a RawRequest,
-        outgoing: &PreparedRequest,
+        prepared_request: &PreparedRequest,
         deltas: &'a DeltaSink,
     ) -> Self {
-        let ignored = outgoing
+        let ignored = prepared_request
             .client
             .as_ref()
             .map(|client| client.ignored.clone())
             .unwrap_or_default();
         deltas(ModelDelta::Relayed(RelayedChunk::Begin(ignored.clone())));
-        let mut inner = outgoing.assembler();
-        let mode = if outgoing.api == raw.api {
+        let mut inner = prepared_request.assembler();
+        let mode = if prepared_request.api == raw.api {
             inner.pass_through();
             RelayMode::PassThrough(PassThroughRelay {
                 gatherer: ResponseAssembler::new(raw.api),
@@ -58,7 +58,10 @@ impl<'a> Relay<'a> {
                 is_held: false,
             })
         } else {
-            let stops = outgoing.client.as_ref().map(|client| client.stops.clone());
+            let stops = prepared_request
+                .client
+                .as_ref()
+                .map(|client| client.stops.clone());
             RelayMode::Translating(EventWriter::new(raw), stops.unwrap_or_default())
         };
         Self {
@@ -210,54 +213,54 @@ impl EventAssembler for Relay<'_> {
 
 /// Fills in `{}` for missing arguments and replaces missing or duplicate IDs. Some servers number the calls of each
 /// response from 0.
-fn complete_calls(answer: &mut AssembledResponse, raw: &RawRequest) {
+fn complete_calls(response: &mut AssembledResponse, raw: &RawRequest) {
     let custom = upstream::custom_tools(raw);
-    for call in &mut answer.calls {
+    for call in &mut response.calls {
         if call.args.trim().is_empty() && !custom.contains(&call.name) {
             "{}".clone_into(&mut call.args);
         }
     }
     let stem = raw.delivery.id.rsplit(['_', '-']).next().unwrap_or_default();
-    for index in 0..answer.calls.len() {
-        let id = &answer.calls[index].id;
+    for index in 0..response.calls.len() {
+        let id = &response.calls[index].id;
         let quoted = format!("\"{id}\"");
-        let is_taken = answer.calls[..index].iter().any(|earlier| earlier.id == *id)
+        let is_taken = response.calls[..index].iter().any(|earlier| earlier.id == *id)
             || raw.conversation().iter().any(|item| item.contains(&quoted));
         if id.is_empty() || is_taken {
-            answer.calls[index].id = format!("call_{stem:.24}_{index}");
+            response.calls[index].id = format!("call_{stem:.24}_{index}");
         }
     }
 }
 
 /// Converts a response for translation. `written` is the text that the client has already received.
 fn output_of(
-    answer: &AssembledResponse,
+    response: &AssembledResponse,
     request: &ModelRequest,
     raw: &RawRequest,
     written: &str,
 ) -> ModelOutput {
     let custom = upstream::custom_tools(raw);
-    let calls = answer.calls.iter().map(|call| ToolUse {
+    let calls = response.calls.iter().map(|call| ToolUse {
         id: call.id.clone(),
         name: call.name.clone(),
         arguments: call.args.clone(),
         is_custom: custom.contains(&call.name),
     });
-    let is_refusal = answer.stop == StopReason::Refusal;
-    let refusal = answer.text.strip_prefix(written).unwrap_or(&answer.text);
-    let refusal = if refusal.is_empty() {
+    let is_refusal = response.stop == StopReason::Refusal;
+    let rejection = response.text.strip_prefix(written).unwrap_or(&response.text);
+    let rejection = if rejection.is_empty() {
         "The model refused to answer."
     } else {
-        refusal
+        rejection
     };
-    let is_continued = !is_refusal && answer.text.starts_with(written);
+    let is_continued = !is_refusal && response.text.starts_with(written);
     ModelOutput {
-        text: if is_continued { &answer.text } else { written }.to_owned(),
-        refusal: is_refusal.then(|| refusal.to_owned()),
+        text: if is_continued { &response.text } else { written }.to_owned(),
+        refusal: is_refusal.then(|| rejection.to_owned()),
         calls: calls.collect(),
-        stop: answer.stop,
+        stop: response.stop,
         stop_sequence: None,
-        usage: answer.tally.settle(request, answer.is_empty()).0,
-        reasoning_tokens: answer.tally.reasoning.unwrap_or(0),
+        usage: response.tally.settle(request, response.is_empty()).0,
+        reasoning_tokens: response.tally.reasoning.unwrap_or(0),
     }
 }

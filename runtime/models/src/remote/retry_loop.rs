@@ -157,16 +157,16 @@ impl<'a> RequestRetryLoop<'a> {
             let text = failure.to_string();
             let is_paid = failure.is_accepted;
             let charge = self.billable_usage(&failure, tally, outgoing.limit);
-            if let Some(refusal) = self.client_rejection(&failure, &outgoing) {
+            if let Some(rejection) = self.client_rejection(&failure, &outgoing) {
                 let paid = if is_paid {
                     self.bill(charge, false)
                 } else {
                     free_step(self.request)
                 };
                 return Ok(ModelReply {
-                    text: refusal.text,
-                    stop: refusal.stop,
-                    raw: refusal.raw,
+                    text: rejection.text,
+                    stop: rejection.stop,
+                    raw: rejection.raw,
                     ..paid
                 });
             }
@@ -180,7 +180,7 @@ impl<'a> RequestRetryLoop<'a> {
 
     async fn send(
         &mut self,
-        outgoing: &mut PreparedRequest,
+        request: &mut PreparedRequest,
         admission: &AttemptPermit<'_>,
         deltas: &DeltaSink,
     ) -> SendOutcome {
@@ -189,13 +189,13 @@ impl<'a> RequestRetryLoop<'a> {
         }
         self.progress.sent += 1;
         if let Some(parent) = self.turns.span().and_then(|span| span.to_string().parse().ok()) {
-            outgoing.headers.insert(TRACEPARENT, parent);
+            request.headers.insert(TRACEPARENT, parent);
         }
-        let text = outgoing.take_body();
-        let body = vertex::adapt(outgoing, self.request.model.name(), text);
+        let text = request.take_body();
+        let body = vertex::adapt(request, self.request.model.name(), text);
         let sent = ProviderHttpRequest {
-            url: &outgoing.url,
-            headers: &outgoing.headers,
+            url: &request.url,
+            headers: &request.headers,
             body: &body,
         };
         let provider = self.target.name;
@@ -204,15 +204,15 @@ impl<'a> RequestRetryLoop<'a> {
         let span = tracing::info_span!("chat", %provider, %model, attempt);
         let raw = self.request.raw.as_deref();
         let mut assembly: Box<dyn EventAssembler> = match raw {
-            Some(raw) => Box::new(Relay::new(self.request, raw, outgoing, deltas)),
-            None => outgoing.assembler(),
+            Some(raw) => Box::new(Relay::new(self.request, raw, request, deltas)),
+            None => request.assembler(),
         };
-        let began = self.remote.clock.mono();
+        let started = self.remote.clock.mono();
         let heard = |headers: &HeaderMap| admission.record_headers(headers);
         let exchange = self.remote.exchange.run(sent, assembly.as_mut(), deltas, &heard);
         let outcome = self.left.spend(exchange.instrument(span)).await;
         let tally = assembly.parts().tally;
-        let lasted = self.remote.clock.mono().saturating_sub(began);
+        let lasted = self.remote.clock.mono().saturating_sub(started);
         self.produced_max = estimate::produced_tokens_max(assembly.parts().output_bytes(), lasted);
         self.is_partly_relayed = assembly.has_relayed() && raw.is_some_and(|raw| raw.resolved.is_plain_call);
         match outcome
@@ -242,7 +242,7 @@ impl<'a> RequestRetryLoop<'a> {
     }
 
     /// Converts the provider's rejection of a client's request to a reply, so that the client can act on it.
-    fn client_rejection(&self, failure: &AttemptFailure, outgoing: &PreparedRequest) -> Option<ModelReply> {
+    fn client_rejection(&self, failure: &AttemptFailure, request: &PreparedRequest) -> Option<ModelReply> {
         let raw = self.request.raw.as_ref()?;
         let error =
             failure
@@ -254,7 +254,7 @@ impl<'a> RequestRetryLoop<'a> {
         self.remote.limiters.record_outcome(Some(&error));
         let (status, object) = failure.error.as_deref().cloned().unwrap_or_default();
         let mut object = Object::parse(&object);
-        if outgoing.api != raw.api {
+        if request.api != raw.api {
             // The other protocol's error type and field name would be misleading.
             let code = object
                 .read::<Option<String>>("code")
@@ -270,7 +270,7 @@ impl<'a> RequestRetryLoop<'a> {
         &mut self,
         failure: AttemptFailure,
         outage: Option<Duration>,
-        outgoing: &PreparedRequest,
+        request: &PreparedRequest,
         deltas: &DeltaSink,
     ) -> AfterFailure {
         let provider = self.target.name;
@@ -282,7 +282,7 @@ impl<'a> RequestRetryLoop<'a> {
             wait.filter(|_| self.progress.paid <= self.target.config.retries_max && !self.is_partly_relayed)
         else {
             let error = self
-                .detect_account_error(failure, outgoing)
+                .detect_account_error(failure, request)
                 .into_error(provider, model, attempt);
             return AfterFailure::Stop(self.give_up(error));
         };
@@ -346,13 +346,13 @@ impl<'a> RequestRetryLoop<'a> {
     }
 
     /// Reclassifies a rejection as an account error if several requests in a row got the same message.
-    fn detect_account_error(&self, failure: AttemptFailure, outgoing: &PreparedRequest) -> AttemptFailure {
+    fn detect_account_error(&self, failure: AttemptFailure, request: &PreparedRequest) -> AttemptFailure {
         if failure.kind != FailureKind::Refused
             || super::rejects_paging(self.request, &failure.detail)
             || !self
                 .remote
                 .rejections
-                .record_rejection(&outgoing.body.to_string(), &failure.detail)
+                .record_rejection(&request.body.to_string(), &failure.detail)
         {
             return failure;
         }
@@ -443,13 +443,13 @@ impl<'a> RequestRetryLoop<'a> {
         }
     }
 
-    fn reply(&self, answer: AssembledResponse, outgoing: &PreparedRequest) -> ModelReply {
+    fn reply(&self, response: AssembledResponse, prepared_request: &PreparedRequest) -> ModelReply {
         self.remote.rejections.record_success();
         self.remote.limiters.record_outcome(None);
         let request = self.request;
         let model = &self.request.model;
-        let billed = self.bill((answer.tally, outgoing.limit), answer.is_empty());
-        let dropped = outgoing
+        let billed = self.bill((response.tally, prepared_request.limit), response.is_empty());
+        let dropped = prepared_request
             .dropped
             .iter()
             .map(|setting| ModelWarning::SettingDropped {
@@ -457,29 +457,30 @@ impl<'a> RequestRetryLoop<'a> {
                 setting: (*setting).to_owned(),
             });
         let truncated =
-            answer.tally.tokens_in.is_some() && estimate::is_truncated(request, billed.usage.tokens_in);
+            response.tally.tokens_in.is_some() && estimate::is_truncated(request, billed.usage.tokens_in);
         let truncated = truncated.then(|| ModelWarning::PromptTruncated { model: model.clone() });
         let is_unpriced = self.target.facts.price.is_none();
         let unpriced = is_unpriced.then(|| ModelWarning::Unpriced { model: model.clone() });
         // llama.cpp reports a truncated response as completed.
-        let is_at_limit = answer.tally.tokens_out == Some(outgoing.limit.into());
-        let is_cut =
-            outgoing.kind == ProviderKind::Responses && answer.stop == StopReason::End && is_at_limit;
+        let is_at_limit = response.tally.tokens_out == Some(prepared_request.limit.into());
+        let is_cut = prepared_request.kind == ProviderKind::Responses
+            && response.stop == StopReason::End
+            && is_at_limit;
         ModelReply {
-            stop: if is_cut { StopReason::Length } else { answer.stop },
-            model: answer.model.unwrap_or(billed.model),
-            tool_calls: calls::normalize(request, answer.calls),
-            text: answer.text,
-            thought_bytes: answer.thought_bytes,
-            reasoning_tokens: answer.tally.reasoning,
-            response_id: answer.id,
-            state: answer.state.map(|value| ProviderState {
+            stop: if is_cut { StopReason::Length } else { response.stop },
+            model: response.model.unwrap_or(billed.model),
+            tool_calls: calls::normalize(request, response.calls),
+            text: response.text,
+            thought_bytes: response.thought_bytes,
+            reasoning_tokens: response.tally.reasoning,
+            response_id: response.id,
+            state: response.state.map(|value| ProviderState {
                 provider: model.provider().to_owned(),
                 value,
             }),
-            answer_tokens_max: Some(outgoing.limit),
-            raw: answer.raw.map(Box::new),
-            has_schema: outgoing.optional.contains(&dialect::SCHEMA),
+            answer_tokens_max: Some(prepared_request.limit),
+            raw: response.raw.map(Box::new),
+            has_schema: prepared_request.optional.contains(&dialect::SCHEMA),
             warnings: dropped.chain(truncated).chain(unpriced).collect(),
             ..billed
         }

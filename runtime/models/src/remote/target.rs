@@ -139,7 +139,7 @@ impl ModelTarget<'_> {
     /// Directs a request to the given server and slot.
     pub(crate) fn apply_placement(
         self,
-        outgoing: &mut PreparedRequest,
+        request: &mut PreparedRequest,
         placement: ServerPlacement,
         dialect: &ServerDialect,
     ) {
@@ -148,16 +148,16 @@ impl ModelTarget<'_> {
             .checked_sub(1)
             .and_then(|index| self.config.replicas.get(index))
         {
-            outgoing.url = self
+            request.url = self
                 .config
                 .with_base_url(replica)
-                .url(self.name, path_of(outgoing.kind, outgoing.api))
+                .url(self.name, path_of(request.kind, request.api))
                 .expect("the configuration was checked");
-            self.facts.options.extras().add_query(&mut outgoing.url);
+            self.facts.options.extras().add_query(&mut request.url);
         }
         if let Some(slot) = placement.slot.filter(|_| !dialect.drops(dialect::SLOT)) {
-            outgoing.body[dialect::SLOT] = slot.into();
-            outgoing.optional.push(dialect::SLOT);
+            request.body[dialect::SLOT] = slot.into();
+            request.optional.push(dialect::SLOT);
         }
     }
 

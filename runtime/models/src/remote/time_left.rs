@@ -28,9 +28,9 @@ impl TimeLeft {
 
     /// Awaits `doing` and deducts the elapsed time. Fails if the remaining time runs out first.
     pub(crate) async fn spend<T>(&mut self, doing: impl Future<Output = T>) -> Result<T, Elapsed> {
-        let begun = self.clock.mono();
+        let started = self.clock.mono();
         let done = timeout(self.left, doing).await;
-        let spent = self.clock.mono().saturating_sub(begun);
+        let spent = self.clock.mono().saturating_sub(started);
         self.left = self.left.saturating_sub(spent);
         done
     }

@@ -137,17 +137,17 @@ impl HttpTransport {
     /// Sends the request and feeds the response's events to `assembly` until the end marker.
     pub(crate) async fn run(
         &self,
-        sent: ProviderHttpRequest<'_>,
+        request: ProviderHttpRequest<'_>,
         assembly: &mut dyn EventAssembler,
         deltas: &DeltaSink,
         heard: HeaderSink<'_>,
     ) -> Result<(), AttemptFailure> {
         let mut key = self.credentials.current(&*self.clock).await?;
-        let mut outcome = self.stream(sent, &key, assembly, deltas, heard).await;
+        let mut outcome = self.stream(request, &key, assembly, deltas, heard).await;
         if self.rotate_key(outcome.as_ref().err(), &mut key).await? {
-            outcome = self.stream(sent, &key, assembly, deltas, heard).await;
+            outcome = self.stream(request, &key, assembly, deltas, heard).await;
         }
-        outcome.map_err(|failure| self.redact(failure, sent, &key))
+        outcome.map_err(|failure| self.redact(failure, request, &key))
     }
 
     /// Posts `body` and returns the complete response body.
@@ -166,8 +166,8 @@ impl HttpTransport {
     }
 
     /// Removes the key, and any secrets in the configured headers and query, from the provider's error message.
-    fn redact(&self, failure: AttemptFailure, sent: ProviderHttpRequest<'_>, key: &Key) -> AttemptFailure {
-        let extras = KeyRedactor::from_extras(sent.url, self.headers.iter().chain(sent.headers));
+    fn redact(&self, failure: AttemptFailure, request: ProviderHttpRequest<'_>, key: &Key) -> AttemptFailure {
+        let extras = KeyRedactor::from_extras(request.url, self.headers.iter().chain(request.headers));
         let hint = match failure.kind {
             FailureKind::Key if key.headers.is_empty() => " (no key was sent: set the provider's `key_env`)",
             _ => "",
@@ -196,9 +196,9 @@ impl HttpTransport {
         Ok(rejected.headers != key.headers)
     }
 
-    async fn collect(&self, sent: ProviderHttpRequest<'_>, key: &Key) -> Result<Vec<u8>, AttemptFailure> {
+    async fn collect(&self, request: ProviderHttpRequest<'_>, key: &Key) -> Result<Vec<u8>, AttemptFailure> {
         let ignore = |_: &HeaderMap| {};
-        let sending = self.send(sent, key, ErrorTextPolicy::Withheld, &ignore);
+        let sending = self.send(request, key, ErrorTextPolicy::Withheld, &ignore);
         let mut response = with_timeout(self.first_byte, NO_FIRST_BYTE, sending).await?;
         let mut bytes = Vec::new();
         while let Some(more) = with_timeout(self.idle, SILENCE, self.chunk(&mut response)).await? {
@@ -210,7 +210,7 @@ impl HttpTransport {
 
     async fn stream(
         &self,
-        sent: ProviderHttpRequest<'_>,
+        request: ProviderHttpRequest<'_>,
         key: &Key,
         assembly: &mut dyn EventAssembler,
         deltas: &DeltaSink,
@@ -218,7 +218,7 @@ impl HttpTransport {
     ) -> Result<(), AttemptFailure> {
         let opening = async {
             // The content type is ignored, because servers label events as plain text or HTML, and send errors as JSON.
-            let mut response = self.send(sent, key, ErrorTextPolicy::Shown, heard).await?;
+            let mut response = self.send(request, key, ErrorTextPolicy::Shown, heard).await?;
             let first = self.chunk(&mut response).await?;
             Ok((response, first))
         };
@@ -272,15 +272,17 @@ impl HttpTransport {
 
     async fn send(
         &self,
-        sent: ProviderHttpRequest<'_>,
+        provider_http_request: ProviderHttpRequest<'_>,
         key: &Key,
-        words: ErrorTextPolicy,
+        policy: ErrorTextPolicy,
         heard: HeaderSink<'_>,
     ) -> Result<Response, AttemptFailure> {
         let client = self.connections.client(self.clock.mono());
-        let request = client.post(sent.url.clone()).body(sent.body.to_owned());
+        let request = client
+            .post(provider_http_request.url.clone())
+            .body(provider_http_request.body.to_owned());
         let response = request
-            .headers(sent.headers.clone())
+            .headers(provider_http_request.headers.clone())
             .headers(key.headers.clone())
             .send()
             .await;
@@ -301,7 +303,7 @@ impl HttpTransport {
             let wait = retry_after(response.headers(), &self.clock);
             let elsewhere = redirect_host(response.headers());
             let mut said = ProviderErrorBody::from_body(&self.error_text(response).await);
-            if let ErrorTextPolicy::Withheld = words {
+            if let ErrorTextPolicy::Withheld = policy {
                 said = said.without_message();
             }
             if let Some(host) = elsewhere {

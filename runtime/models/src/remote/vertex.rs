@@ -21,16 +21,16 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'@');
 
 /// Rewrites a Vertex request's URL and returns its adapted body. Other providers' requests are unchanged.
-pub(super) fn adapt(outgoing: &mut PreparedRequest, model: &str, text: String) -> String {
-    let location = outgoing.url.path().split_once(PUBLISHER);
-    let Some((location, _)) = location.filter(|_| outgoing.kind == ProviderKind::Anthropic) else {
+pub(super) fn adapt(request: &mut PreparedRequest, model: &str, text: String) -> String {
+    let location = request.url.path().split_once(PUBLISHER);
+    let Some((location, _)) = location.filter(|_| request.kind == ProviderKind::Anthropic) else {
         return text;
     };
     let mut body = Object::parse(&text);
     if !body.has("anthropic_version") {
         body.set("anthropic_version", VERSION);
     }
-    let resource = if outgoing.api == ModelApi::TokenCount {
+    let resource = if request.api == ModelApi::TokenCount {
         "count-tokens".to_owned()
     } else {
         body.remove("model");
@@ -42,6 +42,6 @@ pub(super) fn adapt(outgoing: &mut PreparedRequest, model: &str, text: String) -
         "rawPredict"
     };
     let path = format!("{location}{PUBLISHER}models/{resource}:{method}");
-    outgoing.url.set_path(&path);
+    request.url.set_path(&path);
     body.to_string()
 }

@@ -334,7 +334,7 @@ impl<P: Clone> SupervisorMachine<P> {
         if starts && !matches!(self.phase, SupervisorPhase::Idle) {
             return self.defer(DeferredCommand { caller, command });
         }
-        let refused = match command {
+        let rejected = match command {
             ChildCommand::Add { spec, payload } => self.add(caller, spec, payload),
             ChildCommand::Terminate { id } => self.find(&id).map(|slot| self.terminate(slot, caller)),
             ChildCommand::Restart { id } => self
@@ -342,7 +342,7 @@ impl<P: Clone> SupervisorMachine<P> {
                 .and_then(|slot| self.restart_by_command(slot, caller)),
             ChildCommand::Delete { id } => self.find(&id).and_then(|slot| self.delete(slot, caller)),
         };
-        if let Err(error) = refused {
+        if let Err(error) = rejected {
             self.reply(caller, Err(error));
         }
     }

@@ -427,7 +427,7 @@ async fn run_start(
 ) -> Result<super::StartedChild, StartError> {
     let guarded = AssertUnwindSafe(async move { start.call(ctx).await }).catch_unwind();
     match tokio::time::timeout(within, guarded).await {
-        Ok(Ok(begun)) => begun,
+        Ok(Ok(started)) => started,
         Ok(Err(panic)) => Err(StartError::Panicked(panic_text(panic.as_ref()))),
         Err(_) => Err(StartError::TimedOut(within)),
     }

@@ -51,7 +51,7 @@ impl Audit<'_> {
         let mut at = 0;
         let ChainCorruption { seq, detail } = match self.walk(job_id, &witness, &mut at).await {
             Ok(()) => return Ok(()),
-            Err(WalkError::Corrupt(flaw)) => flaw,
+            Err(WalkError::Corrupt(violation)) => violation,
             Err(WalkError::Store(error @ (StoreError::Corrupt { .. } | StoreError::NoBlob { .. }))) => {
                 ChainCorruption::new(at, &error.to_string())
             }

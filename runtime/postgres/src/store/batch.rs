@@ -145,10 +145,10 @@ pub(super) async fn append(
     runs: &BTreeMap<JobId, FrameRun>,
 ) -> Result<Vec<JobId>, StoreError> {
     let mut absent = Vec::new();
-    let mut refused = send(db, author, runs).await?;
-    refused.sort_unstable();
-    refused.dedup();
-    for job_id in refused {
+    let mut rejected = send(db, author, runs).await?;
+    rejected.sort_unstable();
+    rejected.dedup();
+    for job_id in rejected {
         let after = runs[&job_id].after;
         if !is_stored(db, job_id, after).await? {
             absent.push(job_id);

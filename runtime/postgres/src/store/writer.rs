@@ -198,7 +198,7 @@ impl PgWriter {
         if runs.is_empty() {
             return;
         }
-        let began = self.clock.mono();
+        let started = self.clock.mono();
         let absent = match batch::append(&self.db, self.author, &runs).await {
             Ok(absent) => absent,
             Err(error) => {
@@ -208,10 +208,10 @@ impl PgWriter {
                 return;
             }
         };
-        histogram!(COMMIT).record(self.clock.mono().saturating_sub(began));
-        let (refused, stored): (Vec<_>, Vec<_>) =
+        histogram!(COMMIT).record(self.clock.mono().saturating_sub(started));
+        let (rejected, stored): (Vec<_>, Vec<_>) =
             runs.into_iter().partition(|(job_id, _)| absent.contains(job_id));
-        let refusals: Vec<_> = refused
+        let refusals: Vec<_> = rejected
             .into_iter()
             .map(|(job_id, run)| (run, replies.remove(&job_id)))
             .collect();

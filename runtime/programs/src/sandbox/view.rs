@@ -82,12 +82,12 @@ impl Sandbox {
         &self,
         view: &SandboxView,
         may: &Permits,
-        places: &ProgramPaths<'_>,
+        paths: &ProgramPaths<'_>,
         command: &mut Command,
         variable: impl Fn(&str) -> Option<PathBuf>,
     ) -> io::Result<Spawner> {
         self.enforcement(may).check(may.strict)?;
-        let (mut named, executables) = self.readable(view, may, places, command, variable);
+        let (mut named, executables) = self.readable(view, may, paths, command, variable);
         let mut read = outermost(named.iter().cloned());
         read.retain(|path| !path.starts_with(&view.path) && !path.starts_with(&self.hidden));
         let is_read = |path: &Path| read.iter().any(|place| path.starts_with(place));
@@ -123,10 +123,10 @@ impl Sandbox {
         mounts.insert(view.path.clone(), Mount::Project);
         // The data directory is often inside the project, so mount the bundle directory only if it has files.
         let mut current_dir = temporary.to_owned();
-        if runtimes::entries(places.bundle).next().is_some() {
-            current_dir = fs::canonicalize(places.bundle)?;
+        if runtimes::entries(paths.bundle).next().is_some() {
+            current_dir = fs::canonicalize(paths.bundle)?;
             mounts.insert(current_dir.clone(), Mount::ReadOnly);
-            named.push(places.bundle.to_owned());
+            named.push(paths.bundle.to_owned());
         }
         let mut links = self.base_links.clone();
         for path in named
@@ -157,14 +157,14 @@ impl Sandbox {
         &self,
         view: &SandboxView,
         may: &Permits,
-        places: &ProgramPaths<'_>,
+        paths: &ProgramPaths<'_>,
         command: &mut Command,
         variable: impl Fn(&str) -> Option<PathBuf>,
     ) -> (Vec<PathBuf>, Vec<PathBuf>) {
         let mut named = self.base_names.clone();
         named.extend(DEVICES.map(PathBuf::from));
         named.extend(may.read.iter().cloned());
-        let mut executables = places.executables.to_vec();
+        let mut executables = paths.executables.to_vec();
         if view.path != view.files {
             let environments = runtimes::entries(&view.path).filter(|root| runtimes::is_environment(root));
             executables.extend(environments.map(|root| root.join("bin/python")));
@@ -184,7 +184,7 @@ impl Sandbox {
                 may,
                 &ProgramPaths {
                     executables: &executables,
-                    ..*places
+                    ..*paths
                 },
             )
             .read,

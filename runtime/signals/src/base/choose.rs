@@ -344,11 +344,11 @@ impl SignalChooser<'_> {
     /// are gains like all others.
     fn sample_strategies(&self, ask: &RecallRequest, choice: &mut SignalChoice, reader: &ReadContext<'_>) {
         let reading = reader.reader(&self.store.replica);
-        let usual = ModelRouter::new(self.store, reader.view, reader.now).baseline(&ask.scope);
+        let default = ModelRouter::new(self.store, reader.view, reader.now).baseline(&ask.scope);
         for (signal, known) in choice.signals.iter().zip(&mut choice.considered) {
             if ask.lists(signal) == Some(true) {
                 known.draw =
-                    strategy::sample_success(&reading, sampling_seed(ask), signal.id, &ask.scope) - usual;
+                    strategy::sample_success(&reading, sampling_seed(ask), signal.id, &ask.scope) - default;
             }
         }
     }
@@ -359,7 +359,7 @@ impl SignalChooser<'_> {
         ask: &RecallRequest,
         signal: &Signal,
         reader: &ReadContext<'_>,
-        reach: PosteriorReshaping,
+        reshaping: PosteriorReshaping,
     ) -> ConsideredSignal {
         let posterior = self.store.posterior(reader, signal.id, &ask.scope);
         let status = lifecycle::state(
@@ -375,7 +375,7 @@ impl SignalChooser<'_> {
             SignalState::Quarantined if is_worse && ask.lists(signal) == Some(true) => SignalState::Probation,
             state => state,
         };
-        let draw = draw::normal(sampling_seed(ask), signal.id, &reach.reshaped(posterior));
+        let draw = draw::normal(sampling_seed(ask), signal.id, &reshaping.reshaped(posterior));
         let mut considered = ConsideredSignal {
             signal: signal.id,
             relevance: 1.0,

@@ -99,7 +99,7 @@ pub(super) struct FactStore {
 
 impl FactStore {
     /// Builds the store from the stored facts.
-    pub(super) fn open(opening: KnowledgeInit) -> Self {
+    pub(super) fn open(init: KnowledgeInit) -> Self {
         let KnowledgeInit {
             facts,
             node,
@@ -109,7 +109,7 @@ impl FactStore {
             params,
             groups,
             now,
-        } = opening;
+        } = init;
         let mut held = Self {
             search: SearchIndexes::default(),
             free_lesson_slots: BTreeMap::new(),
@@ -586,7 +586,7 @@ impl FactStore {
     pub(super) fn revoke(
         &mut self,
         what: &Revocation,
-        why: TombstoneReason,
+        reason: TombstoneReason,
         tenant: u128,
         now: u64,
     ) -> RevocationResult {
@@ -594,7 +594,7 @@ impl FactStore {
         let signals = lineage::affected_signals(&self.replica, what)
             .into_iter()
             .collect();
-        let tombs = lineage::tombstones_for(&self.replica, what, why, self.origin(tenant), now);
+        let tombs = lineage::tombstones_for(&self.replica, what, reason, self.origin(tenant), now);
         RevocationResult {
             named,
             signals,

@@ -199,7 +199,7 @@ impl Learner<'_> {
     fn review_lessons(&mut self, view: &BeliefCache, run: &credit::CreditedRun<'_>, facts: &mut Vec<Fact>) {
         let tenant = view.origin().tenant;
         let kind = self.store.reader(view, run.now).outcomes(run.scope);
-        let usual = kind.mean().unwrap_or(0.0);
+        let default = kind.mean().unwrap_or(0.0);
         let shown = run
             .signals
             .iter()
@@ -220,7 +220,7 @@ impl Learner<'_> {
                 }));
             }
         }
-        for (id, lesson) in lessons.filter(|_| run.y > 0.0 && run.y >= usual.min(0.9)) {
+        for (id, lesson) in lessons.filter(|_| run.y > 0.0 && run.y >= default.min(0.9)) {
             if lesson.credit > 0.5 {
                 facts.extend(self.mark_checked(id, tenant, run.now));
             }
@@ -256,7 +256,7 @@ impl Learner<'_> {
         &mut self,
         conclusion: &RunReport,
         outcome: &ScoredOutcome,
-        concluded: &mut LearningResult,
+        result: &mut LearningResult,
         now: u64,
     ) {
         let receipt = &conclusion.receipt;
@@ -299,8 +299,8 @@ impl Learner<'_> {
             match taken {
                 Ok(contributed) => {
                     self.counts.proposed += 1;
-                    concluded.signals.push(contributed.signal);
-                    concluded.facts.extend(contributed.facts);
+                    result.signals.push(contributed.signal);
+                    result.facts.extend(contributed.facts);
                     let id = contributed.signal;
                     let mut task = String::new();
                     if !is_about_tool {
@@ -311,15 +311,15 @@ impl Learner<'_> {
                     let link = self.link_task(id, tenant, receipt.job_id, &task, now);
                     // Rerunning a task does not count as a recurrence.
                     if is_about_tool || !link.is_empty() {
-                        concluded
+                        result
                             .facts
                             .extend(recurrence::count_mistake(self.store, id, tenant, &task, now));
                     }
-                    concluded.facts.extend(link);
+                    result.facts.extend(link);
                 }
-                Err(refusal) => {
+                Err(rejection) => {
                     self.counts.refused += 1;
-                    concluded.rejected.push(refusal);
+                    result.rejected.push(rejection);
                 }
             }
         }

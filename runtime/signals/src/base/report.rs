@@ -385,10 +385,13 @@ impl<'a> ReportBuilder<'a> {
     }
 
     /// Returns the posterior gain for these sums under the prior, without weighting origins by trust.
-    fn gain(&self, seen: &EvidenceTotals) -> Interval {
+    fn gain(&self, totals: &EvidenceTotals) -> Interval {
         let variance =
-            1.0 / (1.0 / self.store.params.prior_sd.powi(2) + seen.n / self.store.params.noise_var);
-        Interval::of(variance * seen.adv / self.store.params.noise_var, variance.sqrt())
+            1.0 / (1.0 / self.store.params.prior_sd.powi(2) + totals.n / self.store.params.noise_var);
+        Interval::of(
+            variance * totals.adv / self.store.params.noise_var,
+            variance.sqrt(),
+        )
     }
 }
 

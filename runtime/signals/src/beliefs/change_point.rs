@@ -28,11 +28,11 @@ struct Shortfall {
 
 /// Whether a scope has changed: the siblings of a recently drifted signal, or all signals during an alarm, do
 /// significantly worse than before.
-pub fn has_scope_changed(reading: &EvidenceReader<'_>, scope: ScopeId) -> bool {
-    let view = reading.context.view;
+pub fn has_scope_changed(reader: &EvidenceReader<'_>, scope: ScopeId) -> bool {
+    let view = reader.context.view;
     let was_cut = |signal| {
         view.regime(scope, signal).drifts > 0
-            && was_recently_discounted(reading.fast(signal, scope), reading.slow(signal, scope))
+            && was_recently_discounted(reader.fast(signal, scope), reader.slow(signal, scope))
     };
     // This runs after every run. Recent drift is rare, and only then are all signals read.
     let is_cut = !view.is_stable(scope) && view.signals(scope).any(was_cut);
@@ -43,12 +43,12 @@ pub fn has_scope_changed(reading: &EvidenceReader<'_>, scope: ScopeId) -> bool {
     let mut all = 0.0;
     let mut siblings = Vec::new();
     for signal in view.signals(scope) {
-        let fast = reading.fast(signal, scope);
-        let slow = reading.slow(signal, scope);
+        let fast = reader.fast(signal, scope);
+        let slow = reader.slow(signal, scope);
         late += fast.n;
         all += slow.n;
         if !was_cut(signal) {
-            siblings.extend(shortfall(fast, slow, reading.context.params.drift_runs_min));
+            siblings.extend(shortfall(fast, slow, reader.context.params.drift_runs_min));
         }
     }
     let has_rested = view.era(scope) == 0 || all >= COOLDOWN_RATIO * late;
@@ -62,7 +62,7 @@ pub fn has_scope_changed(reading: &EvidenceReader<'_>, scope: ScopeId) -> bool {
     }
     let total = |of: fn(&Shortfall) -> f64| siblings.iter().map(of).sum::<f64>();
     let deviation = total(|one| one.sum) / total(|one| one.variance).sqrt();
-    total(|one| one.runs) >= RUNS_MIN && deviation > reading.context.params.turn_z
+    total(|one| one.runs) >= RUNS_MIN && deviation > reader.context.params.turn_z
 }
 
 /// Whether a drifted signal was discounted within about two fast half-lives. Discounting leaves the slow sums equal to

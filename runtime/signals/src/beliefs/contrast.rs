@@ -77,16 +77,16 @@ pub struct Contrast {
 
 impl Contrast {
     /// Reads a lesson's comparison.
-    pub fn of(reading: &EvidenceReader<'_>, lesson: SignalId, role: LessonRole) -> Self {
+    pub fn of(reader: &EvidenceReader<'_>, lesson: SignalId, role: LessonRole) -> Self {
         let key = role.key(lesson);
-        let view = reading.context.view;
+        let view = reader.context.view;
         let mut sum = Self::default();
-        for (origin, cell) in reading
+        for (origin, cell) in reader
             .replica
             .cells(&key)
             .filter(|(origin, _)| origin.tenant == view.origin().tenant)
         {
-            let cell = cell.decayed_to(reading.context.now, reading.context.params);
+            let cell = cell.decayed_to(reader.context.now, reader.context.params);
             let believed = |EvidenceSums { n, y, adv }| {
                 let share = if origin == view.origin() {
                     fixed::ONE
@@ -119,12 +119,12 @@ impl Contrast {
 
     /// Reads a lesson's comparison as a convention. Until that has enough runs, a widespread lesson's comparison as a
     /// match is added to it.
-    pub fn as_convention(reading: &EvidenceReader<'_>, lesson: SignalId) -> Self {
-        let own = Self::of(reading, lesson, LessonRole::Convention);
-        if own.is_measured() || !is_widespread(reading, lesson) {
+    pub fn as_convention(reader: &EvidenceReader<'_>, lesson: SignalId) -> Self {
+        let own = Self::of(reader, lesson, LessonRole::Convention);
+        if own.is_measured() || !is_widespread(reader, lesson) {
             return own;
         }
-        let matched = Self::of(reading, lesson, LessonRole::Match);
+        let matched = Self::of(reader, lesson, LessonRole::Match);
         Self {
             with: own.with.plus(matched.with),
             without: own.without.plus(matched.without),
@@ -197,12 +197,12 @@ impl Contrast {
 }
 
 /// Returns whether a lesson has matched at least a quarter of the tasks of its kind.
-pub fn is_widespread(reading: &EvidenceReader<'_>, lesson: SignalId) -> bool {
-    let scope = reading
+pub fn is_widespread(reader: &EvidenceReader<'_>, lesson: SignalId) -> bool {
+    let scope = reader
         .replica
         .signal(lesson)
         .map(|lesson| ScopeId::of(&lesson.scope));
-    scope.is_some_and(|scope| reading.slow(lesson, scope).n >= (reading.outcomes(scope).n / 4.0).max(4.0))
+    scope.is_some_and(|scope| reader.slow(lesson, scope).n >= (reader.outcomes(scope).n / 4.0).max(4.0))
 }
 
 /// Adds a run with the outcome `y` to a comparison. `propensity` was the probability of showing the lesson. Instead of

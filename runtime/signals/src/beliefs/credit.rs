@@ -296,28 +296,28 @@ impl CreditWriter<'_> {
 
     /// Whether the run is evidence for this signal.
     #[cfg(not(test))]
-    const fn is_evidence(&self, shown: &CreditedSignal) -> bool {
+    const fn is_evidence(&self, signal: &CreditedSignal) -> bool {
         let _ = self;
-        !shown.is_self_proposed
+        !signal.is_self_proposed
     }
 
     /// Whether the run is evidence for this signal.
     #[cfg(test)]
-    fn is_evidence(&self, shown: &CreditedSignal) -> bool {
-        !shown.is_self_proposed || self.bug == Some(SeededBug::SelfCredit)
+    fn is_evidence(&self, signal: &CreditedSignal) -> bool {
+        !signal.is_self_proposed || self.bug == Some(SeededBug::SelfCredit)
     }
 
     /// Whether the signal counts as shown.
     #[cfg(not(test))]
-    const fn is_exposed(&self, shown: &CreditedSignal) -> bool {
+    const fn is_exposed(&self, signal: &CreditedSignal) -> bool {
         let _ = self;
-        shown.is_shown
+        signal.is_shown
     }
 
     /// Whether the signal counts as shown.
     #[cfg(test)]
-    fn is_exposed(&self, shown: &CreditedSignal) -> bool {
-        shown.is_shown || self.bug == Some(SeededBug::WithoutExposure)
+    fn is_exposed(&self, signal: &CreditedSignal) -> bool {
+        signal.is_shown || self.bug == Some(SeededBug::WithoutExposure)
     }
 
     /// Credits a run to one scope, and to its signals in that scope.

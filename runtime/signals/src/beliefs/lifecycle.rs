@@ -238,20 +238,20 @@ struct LifecycleEvidence {
 }
 
 impl LifecycleEvidence {
-    fn of(reading: &EvidenceReader<'_>, signal: &Signal) -> Self {
+    fn of(reader: &EvidenceReader<'_>, signal: &Signal) -> Self {
         let EvidenceReader {
             replica,
             context: ReadContext {
                 view, now, params, ..
             },
-        } = *reading;
+        } = *reader;
         let mut record = Self::default();
         if !replica.has_evidence(signal.id, now) {
             return record;
         }
         if signal.body.text().is_some() {
-            record.matched = Contrast::of(reading, signal.id, LessonRole::Match);
-            record.unmatched = Contrast::of(reading, signal.id, LessonRole::Convention);
+            record.matched = Contrast::of(reader, signal.id, LessonRole::Match);
+            record.unmatched = Contrast::of(reader, signal.id, LessonRole::Convention);
             // A lesson on trial as a convention did not concern those tasks, so their harm only ends the trial.
             if record.unmatched.incidents > 0
                 && (record.unmatched.helps(0.0, params)
@@ -269,7 +269,7 @@ impl LifecycleEvidence {
                 scope,
                 bundle,
             };
-            record.add(reading, &key);
+            record.add(reader, &key);
         }
         for (origin, cell) in replica.scope_cells(scope) {
             if !view.is_trusted(*origin) {
@@ -286,14 +286,14 @@ impl LifecycleEvidence {
         record
     }
 
-    fn add(&mut self, reading: &EvidenceReader<'_>, key: &CellKey) {
+    fn add(&mut self, reader: &EvidenceReader<'_>, key: &CellKey) {
         let ReadContext {
             view, now, params, ..
-        } = reading.context;
+        } = reader.context;
         // A signal's state outlasts an alarm, so it must not depend on one node's votes.
         let regime = view.agreed_regime(key.scope, key.signal);
         let bound = LazyCell::new(|| view.volume_cap(key));
-        for (origin, cell) in reading.replica.cells(key) {
+        for (origin, cell) in reader.replica.cells(key) {
             let sums = cell.slow_at(now, params);
             self.claimed += fixed::to_f64(i64::from(sums.n));
             if !view.is_trusted(origin) {
@@ -331,12 +331,12 @@ impl LifecycleEvidence {
     /// Returns the state and the reason if a signal that is neither revoked nor pinned is out of use.
     fn out_of_use_state(
         &self,
-        reading: &EvidenceReader<'_>,
+        reader: &EvidenceReader<'_>,
         signal: &Signal,
     ) -> Option<(SignalState, StateReason)> {
         let ReadContext {
             view, now, params, ..
-        } = reading.context;
+        } = reader.context;
         let is_negation = |advice: &SignalId| signal.source == format!("runs that followed {advice}");
         if signal.polarity == Polarity::Avoid && signal.parents.first().is_some_and(is_negation) {
             return Some((SignalState::Retired, StateReason::Negation));
@@ -352,7 +352,7 @@ impl LifecycleEvidence {
                 .has_decayed(signal, now, params)
                 .then_some((SignalState::Retired, StateReason::Decayed));
         }
-        if let Some(successor) = notes::successor(reading.replica, signal.id, view.origin().tenant) {
+        if let Some(successor) = notes::successor(reader.replica, signal.id, view.origin().tenant) {
             return Some((SignalState::Retired, StateReason::Superseded(successor)));
         }
         if self.matched.harms(params) {
@@ -363,7 +363,7 @@ impl LifecycleEvidence {
         }
         let is_futile = self.n >= FUTILE_RUNS
             && self.y <= FUTILE_SUCCESS_MAX * self.n
-            && reading.outcomes(ScopeId::of(&signal.scope)).mean() >= Some(KIND_SUCCESS_MIN);
+            && reader.outcomes(ScopeId::of(&signal.scope)).mean() >= Some(KIND_SUCCESS_MIN);
         is_futile.then_some((SignalState::Quarantined, StateReason::Futile))
     }
 

@@ -37,19 +37,19 @@ pub fn discount_cell(
 }
 
 /// Whether a signal has drifted in a scope: its recent outcomes differ significantly from its earlier ones.
-pub fn has_drifted(reading: &EvidenceReader<'_>, signal: SignalId, scope: ScopeId) -> bool {
-    deviates(reading, signal, scope, drift_threshold(reading, signal, scope))
+pub fn has_drifted(reader: &EvidenceReader<'_>, signal: SignalId, scope: ScopeId) -> bool {
+    deviates(reader, signal, scope, drift_threshold(reader, signal, scope))
 }
 
 /// Returns the z-score above which the reader votes on its own evidence. It is lower if a sibling has drifted recently,
 /// since the cause may affect others, and lowest during an alarm, since a change is then certain.
-fn drift_threshold(reading: &EvidenceReader<'_>, signal: SignalId, scope: ScopeId) -> f64 {
-    let params = reading.context.params;
-    if reading.context.view.is_alarmed() {
+fn drift_threshold(reader: &EvidenceReader<'_>, signal: SignalId, scope: ScopeId) -> f64 {
+    let params = reader.context.params;
+    if reader.context.view.is_alarmed() {
         return params.drift_alarm_z;
     }
-    let is_fresh = |broken| was_recently_discounted(reading.fast(broken, scope), reading.slow(broken, scope));
-    let mut broken = reading.context.view.drifted_signals(scope);
+    let is_fresh = |broken| was_recently_discounted(reader.fast(broken, scope), reader.slow(broken, scope));
+    let mut broken = reader.context.view.drifted_signals(scope);
     if broken.any(|sibling| sibling != signal && is_fresh(sibling)) {
         params.drift_sibling_z
     } else {
@@ -58,13 +58,13 @@ fn drift_threshold(reading: &EvidenceReader<'_>, signal: SignalId, scope: ScopeI
 }
 
 /// Whether a signal's recent outcomes differ from its earlier ones by more than `z` standard deviations.
-fn deviates(reading: &EvidenceReader<'_>, signal: SignalId, scope: ScopeId, z: f64) -> bool {
-    let params = reading.context.params;
-    let fast = reading.fast(signal, scope);
+fn deviates(reader: &EvidenceReader<'_>, signal: SignalId, scope: ScopeId, z: f64) -> bool {
+    let params = reader.context.params;
+    let fast = reader.fast(signal, scope);
     if fast.n < params.drift_runs_min {
         return false;
     }
-    let old = reading.slow(signal, scope).without(fast);
+    let old = reader.slow(signal, scope).without(fast);
     // A young signal's recent runs are most of its runs. An apparent change is then just a bad start, after which a
     // learner stops trying it.
     if old.n < params.drift_runs_min.max(2.0 * fast.n) {
@@ -113,38 +113,34 @@ pub fn vote(
 
 /// Returns the vote for a drifted signal, unless `own` has already cast it.
 fn drift_vote(
-    reading: &EvidenceReader<'_>,
+    reader: &EvidenceReader<'_>,
     own: FactOrigin,
     scope: ScopeId,
     signal: SignalId,
 ) -> Option<(SignalId, u8)> {
-    let next = reading
+    let next = reader
         .context
         .view
         .agreed_regime(scope, signal)
         .drifts
         .checked_add(1)?;
-    let cast = reading.replica.scope_cell(scope, own);
+    let cast = reader.replica.scope_cell(scope, own);
     let is_cast = cast.is_some_and(|cell| cell.vote_for(signal) >= next);
-    (!is_cast && has_drifted(reading, signal, scope)).then_some((signal, next))
+    (!is_cast && has_drifted(reader, signal, scope)).then_some((signal, next))
 }
 
 /// Returns the vote for a changed scope, unless `own` has already cast it.
-fn scope_change_vote(
-    reading: &EvidenceReader<'_>,
-    own: FactOrigin,
-    scope: ScopeId,
-) -> Option<(SignalId, u8)> {
+fn scope_change_vote(reader: &EvidenceReader<'_>, own: FactOrigin, scope: ScopeId) -> Option<(SignalId, u8)> {
     let turn = scope_change_id(scope);
-    let next = reading
+    let next = reader
         .context
         .view
         .agreed_regime(scope, turn)
         .era
         .checked_add(1)?;
-    let cast = reading.replica.scope_cell(scope, own);
+    let cast = reader.replica.scope_cell(scope, own);
     let is_cast = cast.is_some_and(|cell| cell.vote_for(turn) >= next);
-    (!is_cast && has_scope_changed(reading, scope)).then_some((turn, next))
+    (!is_cast && has_scope_changed(reader, scope)).then_some((turn, next))
 }
 
 /// Runs the periodic pass over all scopes, about once per view. Discounts this origin's cells of drifted signals, and

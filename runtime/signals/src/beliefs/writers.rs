@@ -31,11 +31,11 @@ pub fn keys(lesson: &Signal) -> [CellKey; 2] {
 }
 
 /// Returns whether the reader distrusts a lesson's node, or has seen the lessons of its source fail.
-pub fn is_discredited(reading: &EvidenceReader<'_>, lesson: &Signal) -> bool {
-    let by = reading.context;
+pub fn is_discredited(reader: &EvidenceReader<'_>, lesson: &Signal) -> bool {
+    let by = reader.context;
     let is_own = |origin| fixed::ONE * i64::from(origin == by.view.origin());
     let [own, all] =
-        keys(lesson).map(|key| evidence::read_at(reading.replica, &key, by.now, by.params, is_own));
+        keys(lesson).map(|key| evidence::read_at(reader.replica, &key, by.now, by.params, is_own));
     let others = all.without(own);
     !by.view.is_trusted(lesson.author)
         || (own.n.min(others.n) >= RUNS_MIN
@@ -44,13 +44,13 @@ pub fn is_discredited(reading: &EvidenceReader<'_>, lesson: &Signal) -> bool {
 }
 
 /// Returns the reach of a lesson whose writer is not discredited.
-pub fn reach(reading: &EvidenceReader<'_>, lesson: &Signal) -> f64 {
-    let tenants = [reading.context.view.origin().tenant, FactOrigin::BUILTIN.tenant];
-    let is_foreign = !reading
+pub fn reach(reader: &EvidenceReader<'_>, lesson: &Signal) -> f64 {
+    let tenants = [reader.context.view.origin().tenant, FactOrigin::BUILTIN.tenant];
+    let is_foreign = !reader
         .replica
         .claims(lesson.id)
         .any(|claim| tenants.contains(&claim.author.tenant));
-    if is_foreign || notes::is_unchecked(reading.replica, lesson.id, tenants[0]) {
+    if is_foreign || notes::is_unchecked(reader.replica, lesson.id, tenants[0]) {
         LIMITED_SHARE
     } else {
         1.0

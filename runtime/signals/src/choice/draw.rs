@@ -71,21 +71,21 @@ impl PosteriorReshaping {
     /// Computes the narrowing for a scope. The less evidence there is relative to the runs that other origins may have
     /// in flight, the narrower the samples, because these origins explore too and will share their results. An origin
     /// that works alone samples at full width.
-    pub fn of(reading: &EvidenceReader<'_>, scope: ScopeId) -> Self {
-        let params = reading.context.params;
+    pub fn of(reader: &EvidenceReader<'_>, scope: ScopeId) -> Self {
+        let params = reader.context.params;
         let mut others = 0.0;
         let mut runs = 0.0;
-        for (origin, cell) in reading.replica.scope_cells(scope) {
-            let here = i64::from(cell.slow_at(reading.context.now, params).n);
-            if here >= ACTIVE_RUNS && reading.context.view.is_trusted(*origin) {
+        for (origin, cell) in reader.replica.scope_cells(scope) {
+            let here = i64::from(cell.slow_at(reader.context.now, params).n);
+            if here >= ACTIVE_RUNS && reader.context.view.is_trusted(*origin) {
                 runs += fixed::to_f64(here);
-                others += f64::from(u8::from(!is_own(*origin, reading)));
+                others += f64::from(u8::from(!is_own(*origin, reader)));
             }
         }
         // After a drift the scope still has all its runs, but they are no longer informative.
-        if !reading.context.view.is_stable(scope) {
-            let signals = reading.context.view.signals(scope);
-            let of_today: f64 = signals.map(|signal| reading.slow(signal, scope).n).sum();
+        if !reader.context.view.is_stable(scope) {
+            let signals = reader.context.view.signals(scope);
+            let of_today: f64 = signals.map(|signal| reader.slow(signal, scope).n).sum();
             runs = of_today.min(runs);
         }
         let unheard = others * params.draw_unheard_runs;
@@ -112,8 +112,8 @@ impl PosteriorReshaping {
     }
 }
 
-fn is_own(origin: FactOrigin, reading: &EvidenceReader<'_>) -> bool {
-    origin == reading.context.view.origin()
+fn is_own(origin: FactOrigin, reader: &EvidenceReader<'_>) -> bool {
+    origin == reader.context.view.origin()
 }
 
 /// Samples from a normal posterior.

@@ -107,20 +107,20 @@ pub fn record_usage(
     replica: &mut Replica,
     writer: &mut FactWriter,
     scopes: &[ScopeId],
-    measured: &RunUsage,
+    usage: &RunUsage,
 ) -> Vec<Fact> {
     let share = |tokens: u64| fixed::from_f64(tokens.min(TOKENS_MAX) as f64 / TOKENS_MAX as f64);
-    let counts = [measured.spent.tokens_in, measured.spent.tokens_out].map(share);
-    let refused = measured.rejected.then_some((REJECTED_MEASURE, fixed::ONE));
+    let counts = [usage.spent.tokens_in, usage.spent.tokens_out].map(share);
+    let rejected = usage.rejected.then_some((REJECTED_MEASURE, fixed::ONE));
     let mut facts = Vec::with_capacity(scopes.len() * TOKEN_MEASURES.len());
     for scope in scopes {
-        for (what, share) in TOKEN_MEASURES.into_iter().zip(counts).chain(refused) {
+        for (what, share) in TOKEN_MEASURES.into_iter().zip(counts).chain(rejected) {
             let key = CellKey {
-                signal: measured.signal.measure(what),
+                signal: usage.signal.measure(what),
                 scope: *scope,
-                bundle: measured.bundle,
+                bundle: usage.bundle,
             };
-            facts.push(writer.update_cell(replica, key, measured.now, |cell| {
+            facts.push(writer.update_cell(replica, key, usage.now, |cell| {
                 cell.slow = cell.slow.with_run(share, 0);
                 cell.total = cell.total.saturating_add(1);
             }));
@@ -132,7 +132,7 @@ pub fn record_usage(
 /// Returns the expected tokens of a run that follows a signal in a scope, shrunk toward the scope's ancestors. Returns
 /// `None` if no run is known.
 pub fn expected_tokens(
-    reading: &EvidenceReader<'_>,
+    reader: &EvidenceReader<'_>,
     signal: SignalId,
     scope: &ScopePath,
 ) -> Option<ExpectedTokenUsage> {
@@ -140,7 +140,7 @@ pub fn expected_tokens(
     scopes.reverse();
     let mut known: Option<ExpectedTokenUsage> = None;
     for scope in scopes {
-        let evidence = TOKEN_MEASURES.map(|what| reading.slow(signal.measure(what), scope));
+        let evidence = TOKEN_MEASURES.map(|what| reader.slow(signal.measure(what), scope));
         let runs = evidence[0].n;
         if runs <= 0.0 {
             continue;
@@ -168,9 +168,9 @@ pub struct ModelLosses {
 }
 
 /// Returns the losses of the runs that followed a signal in one scope.
-pub fn losses(reading: &EvidenceReader<'_>, signal: SignalId, scope: ScopeId) -> ModelLosses {
-    let runs = reading.slow(signal, scope);
-    let rejected = reading.slow(signal.measure(REJECTED_MEASURE), scope).n;
+pub fn losses(reader: &EvidenceReader<'_>, signal: SignalId, scope: ScopeId) -> ModelLosses {
+    let runs = reader.slow(signal, scope);
+    let rejected = reader.slow(signal.measure(REJECTED_MEASURE), scope).n;
     ModelLosses {
         // A rejected run is a loss, however its outcome was counted.
         lost: (runs.n - runs.y).max(rejected),
@@ -241,10 +241,10 @@ pub fn decide(
     candidates: &[ModelCandidate],
 ) -> Option<RoutingDecision> {
     let lot = lot.into();
-    let usual = mean_tokens(candidates);
+    let default = mean_tokens(candidates);
     let costs = candidates
         .iter()
-        .map(|candidate| shrink_tokens(candidate.tokens, usual).cost(candidate.price));
+        .map(|candidate| shrink_tokens(candidate.tokens, default).cost(candidate.price));
     let estimates: Vec<ModelEstimate> = sample_successes(lot, kind.baseline, candidates)
         .into_iter()
         .zip(costs)
@@ -346,12 +346,12 @@ fn mean_tokens(candidates: &[ModelCandidate]) -> [f64; 2] {
 }
 
 /// Returns a model's expected tokens: its measured ones, shrunk toward the mean of all models.
-fn shrink_tokens(known: Option<ExpectedTokenUsage>, usual: [f64; 2]) -> ExpectedTokenUsage {
+fn shrink_tokens(known: Option<ExpectedTokenUsage>, default: [f64; 2]) -> ExpectedTokenUsage {
     let Some(known) = known else {
-        return ExpectedTokenUsage::of(usual, 0.0);
+        return ExpectedTokenUsage::of(default, 0.0);
     };
-    let [input, output] = usual;
-    let lean = |own: f64, usual: f64| (own * known.runs + usual * PRIOR_RUNS) / (known.runs + PRIOR_RUNS);
+    let [input, output] = default;
+    let lean = |own: f64, default: f64| (own * known.runs + default * PRIOR_RUNS) / (known.runs + PRIOR_RUNS);
     ExpectedTokenUsage::of([lean(known.input, input), lean(known.output, output)], known.runs)
 }
 

@@ -40,29 +40,29 @@ struct SuccessEstimate {
 
 /// Samples the success rate, from 0 to 1, of a strategy in a scope.
 pub fn sample_success(
-    reading: &EvidenceReader<'_>,
+    reader: &EvidenceReader<'_>,
     lot: SamplingSeed,
     way: SignalId,
     scope: &ScopePath,
 ) -> f64 {
     rate_at(
-        estimate_success(reading, way, scope),
+        estimate_success(reader, way, scope),
         draw::standard_normal(lot, way),
     )
 }
 
 /// Estimates a strategy's success in a scope, with a prior from the siblings of the scope and of its ancestors.
-fn estimate_success(reading: &EvidenceReader<'_>, way: SignalId, scope: &ScopePath) -> SuccessEstimate {
+fn estimate_success(reader: &EvidenceReader<'_>, way: SignalId, scope: &ScopePath) -> SuccessEstimate {
     let mut scopes: Vec<ScopeId> = scope.lineage().map(|path| ScopeId::of(&path)).collect();
     scopes.reverse();
-    let view = reading.context.view;
-    let bundle = reading.context.bundle;
+    let view = reader.context.view;
+    let bundle = reader.context.bundle;
     let elsewhere = scopes.windows(2).fold(PRIOR_SUCCESS, |above, pair| {
         view.shrinkage()
             .expected_success(way, bundle, pair[1], pair[0], above)
     });
     let here = ScopeId::of(scope);
-    let own = reading.slow(way, here);
+    let own = reader.slow(way, here);
     let runs = own.n + PRIOR_RUNS;
     SuccessEstimate {
         mean: ((own.y + PRIOR_RUNS * elsewhere) / runs).clamp(0.0, 1.0),

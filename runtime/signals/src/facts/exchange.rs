@@ -32,8 +32,8 @@ pub struct MergeReport {
 
 impl MergeReport {
     /// Records the outcome of merging one fact.
-    pub fn record(&mut self, fact: &Fact, merged: FactMergeOutcome) {
-        match merged {
+    pub fn record(&mut self, fact: &Fact, outcome: FactMergeOutcome) {
+        match outcome {
             FactMergeOutcome::New => self.new_facts.push(fact.clone()),
             FactMergeOutcome::Known | FactMergeOutcome::Expired => self.known += 1,
             FactMergeOutcome::Revoked => self.revoked += 1,

@@ -180,18 +180,18 @@ impl FactWriter {
     pub fn write_extension(
         &mut self,
         replica: &mut Replica,
-        mut other: ExtensionFact,
+        mut extension_fact: ExtensionFact,
         now: u64,
     ) -> Option<Fact> {
-        if !other.is_well_formed() {
+        if !extension_fact.is_well_formed() {
             return None;
         }
-        let held = replica.extension(other.id(), self.origin);
-        other.at = held.map_or(now, |held| held.at.max(now));
+        let held = replica.extension(extension_fact.id(), self.origin);
+        extension_fact.at = held.map_or(now, |held| held.at.max(now));
         let fact = Fact::Other {
             origin: self.origin,
             stamp: self.next_stamp(),
-            other: Box::new(other),
+            other: Box::new(extension_fact),
         };
         replica.write(&fact, now);
         Some(fact)

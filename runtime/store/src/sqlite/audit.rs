@@ -106,10 +106,11 @@ impl JournalAuditor<'_> {
     /// Verifies a job, and discards its violations if it was removed meanwhile: its blob files can disappear while its
     /// frames are still visible.
     fn verify_unless_removed(&mut self, job_id: JobId) -> Result<(), StoreError> {
-        let flaws = self.report.flaws.len();
+        let errors = self.report.flaws.len();
         self.verify_job(job_id)?;
-        if self.report.flaws.len() > flaws && matches!(leases::load(&self.reader.journal, job_id), Ok(None)) {
-            self.report.flaws.truncate(flaws);
+        if self.report.flaws.len() > errors && matches!(leases::load(&self.reader.journal, job_id), Ok(None))
+        {
+            self.report.flaws.truncate(errors);
         }
         Ok(())
     }

@@ -56,11 +56,11 @@ pub struct CreatedBackup {
 pub fn create(
     dir: &Path,
     file: &Path,
-    existing: OverwritePolicy,
+    policy: OverwritePolicy,
     now: Timestamp,
 ) -> Result<CreatedBackup, UserError> {
     let dir = resolve_source(dir)?;
-    let (parent, target) = resolve_target(&dir, file, existing)?;
+    let (parent, target) = resolve_target(&dir, file, policy)?;
     let scratch = ScratchDir::new(&parent).map_err(|error| unwritable(file, &error))?;
     let taken = snapshot::copy_data_dir(&dir, &scratch.data_dir())?;
     check_integrity(&scratch.data_dir())?;
@@ -76,7 +76,7 @@ pub fn create(
     let draft = scratch.temp_file().map_err(unwritten)?;
     let bytes = archive::write(draft.as_file(), &manifest, &scratch.data_dir()).map_err(unwritten)?;
     BackupArchive::open(draft.path())?;
-    let published = match existing {
+    let published = match policy {
         OverwritePolicy::Refuse => draft.persist_noclobber(&target),
         OverwritePolicy::Replace => draft.persist(&target),
     };
@@ -111,11 +111,7 @@ fn resolve_source(dir: &Path) -> Result<PathBuf, UserError> {
 }
 
 /// Resolves the backup file's parent directory and path. Rejects a path that must not be written.
-fn resolve_target(
-    dir: &Path,
-    file: &Path,
-    existing: OverwritePolicy,
-) -> Result<(PathBuf, PathBuf), UserError> {
+fn resolve_target(dir: &Path, file: &Path, policy: OverwritePolicy) -> Result<(PathBuf, PathBuf), UserError> {
     let refused = |why: &str| {
         let message = format!("invalid backup file `{}`: {why}", file.display());
         UserError::new(&codes::USAGE, message)
@@ -138,7 +134,7 @@ fn resolve_target(
     if first.is_some_and(layout::is_reserved) {
         return Err(refused("the data directory uses this path"));
     }
-    if existing == OverwritePolicy::Refuse && fs::symlink_metadata(&target).is_ok() {
+    if policy == OverwritePolicy::Refuse && fs::symlink_metadata(&target).is_ok() {
         return Err(already_exists(file));
     }
     Ok((parent, target))

@@ -105,9 +105,9 @@ impl ControlDb {
         if !path.exists() {
             return Ok(None);
         }
-        let refused = |error: rusqlite::Error| open_failure(dir, &error);
-        let conn = schema::open_to_inspect(&path).map_err(refused)?;
-        formats::CONTROL.check(schema::user_version(&conn).map_err(refused)?)?;
+        let rejected = |error: rusqlite::Error| open_failure(dir, &error);
+        let conn = schema::open_to_inspect(&path).map_err(rejected)?;
+        formats::CONTROL.check(schema::user_version(&conn).map_err(rejected)?)?;
         let cache = Arc::default();
         let connection = Arc::new(Mutex::new(ControlConnection::new(conn, dir, &cache)?));
         let dir = dir.to_owned();
@@ -184,11 +184,11 @@ impl ControlDb {
                 open.reopen(&dir)?;
             }
             if open.health.check().is_err()
-                && let Ok(anew) = ControlConnection::open(&dir, &open.cache)
+                && let Ok(again) = ControlConnection::open(&dir, &open.cache)
             {
                 // Close the old connection only after opening the new one, because closing the last connection would
                 // checkpoint the log.
-                *open = anew;
+                *open = again;
             }
             work(&mut open)
         });
@@ -284,15 +284,15 @@ impl ControlStore for ControlDb {
 impl ControlConnection {
     /// Opens the existing control database in `dir`, and creates any missing tables.
     fn open(dir: &Path, cache: &Arc<RowCache>) -> Result<Self, StoreError> {
-        let refused = |error: rusqlite::Error| open_failure(dir, &error);
+        let rejected = |error: rusqlite::Error| open_failure(dir, &error);
         let mut conn =
-            Connection::open_with_flags(dir.join(CONTROL_FILE), schema::writer_flags()).map_err(refused)?;
-        schema::configure(&conn, CACHE_KIB).map_err(refused)?;
-        let found = schema::user_version(&conn).map_err(refused)?;
+            Connection::open_with_flags(dir.join(CONTROL_FILE), schema::writer_flags()).map_err(rejected)?;
+        schema::configure(&conn, CACHE_KIB).map_err(rejected)?;
+        let found = schema::user_version(&conn).map_err(rejected)?;
         formats::CONTROL.check(found)?;
-        schema::set_up_durable(&conn).map_err(refused)?;
+        schema::set_up_durable(&conn).map_err(rejected)?;
         if found < FORMAT {
-            create_tables(&mut conn).map_err(refused)?;
+            create_tables(&mut conn).map_err(rejected)?;
         }
         Self::new(conn, dir, cache)
     }

@@ -107,7 +107,7 @@ impl IntegrityChecker {
         }
         let detail = match self.first_violation(dir) {
             Err(StoreError::Corrupt { detail }) => Some(detail),
-            flaw => flaw?,
+            error => error?,
         };
         Ok(detail.map(|detail| Damage {
             summary: "a journal frame or a blob is missing or damaged".to_owned(),
@@ -118,11 +118,11 @@ impl IntegrityChecker {
     fn first_violation(&self, dir: &Path) -> Result<Option<String>, StoreError> {
         let reader = StoreReader::open(dir, Arc::new(BlobFolder::new(dir)))?;
         self.register(&reader.journal);
-        let flaws = audit::find_violations(&reader, &|| self.check_not_cancelled().is_ok())?;
-        if let Some(flaw) = flaws.iter().find(|flaw| self.is_reproducible(&reader, flaw)) {
+        let errors = audit::find_violations(&reader, &|| self.check_not_cancelled().is_ok())?;
+        if let Some(error) = errors.iter().find(|error| self.is_reproducible(&reader, error)) {
             return Ok(Some(format!(
                 "job {}, frame {}: {}",
-                flaw.job_id, flaw.seq, flaw.detail
+                error.job_id, error.seq, error.detail
             )));
         }
         self.read_blobs(&reader).map(|()| None)
@@ -130,8 +130,10 @@ impl IntegrityChecker {
 
     /// Whether a second audit of the job also fails. The first may have hit a transient error, such as a lack of file
     /// descriptors.
-    pub(crate) fn is_reproducible(&self, reader: &StoreReader, flaw: &HashChainViolation) -> bool {
-        let again = audit::verify(reader, Some(flaw.job_id), &|| self.check_not_cancelled().is_ok());
+    pub(crate) fn is_reproducible(&self, reader: &StoreReader, violation: &HashChainViolation) -> bool {
+        let again = audit::verify(reader, Some(violation.job_id), &|| {
+            self.check_not_cancelled().is_ok()
+        });
         !again.is_ok_and(|report| report.flaws.is_empty())
     }
 

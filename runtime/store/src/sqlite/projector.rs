@@ -154,8 +154,8 @@ impl ProjectorQueueState {
         self.buffered_bytes += frame.memory_bytes();
     }
 
-    fn is_caught_up(&self, wanted: ReadScope) -> bool {
-        if let ReadScope::Memo { key, .. } = wanted
+    fn is_caught_up(&self, scope: ReadScope) -> bool {
+        if let ReadScope::Memo { key, .. } = scope
             && !self
                 .memos
                 .iter()
@@ -164,7 +164,7 @@ impl ProjectorQueueState {
             return true;
         }
         let mut open = self.pending.iter().chain(&self.working);
-        !open.any(|job_id| wanted.includes(*job_id))
+        !open.any(|job_id| scope.includes(*job_id))
     }
 }
 
@@ -207,13 +207,13 @@ impl ProjectorQueue {
         }
     }
 
-    /// Waits until all frames announced so far that affect `wanted` are projected. Returns `false` if the tables cannot
+    /// Waits until all frames announced so far that affect `scope` are projected. Returns `false` if the tables cannot
     /// be trusted for these rows, so that the journal must be read instead.
-    pub(crate) async fn wait_until_current(&self, wanted: ReadScope) -> bool {
-        let Some(waiting) = self.subscribe_if_behind(wanted) else {
-            return self.is_reliable(wanted);
+    pub(crate) async fn wait_until_current(&self, scope: ReadScope) -> bool {
+        let Some(waiting) = self.subscribe_if_behind(scope) else {
+            return self.is_reliable(scope);
         };
-        waiting.await.is_ok() && self.is_reliable(wanted)
+        waiting.await.is_ok() && self.is_reliable(scope)
     }
 
     /// Waits until the projector has completed a round. Returns `false` if rounds are failing or its thread has exited.
@@ -247,9 +247,9 @@ impl ProjectorQueue {
         self.changed.notify_all();
     }
 
-    fn subscribe_if_behind(&self, wanted: ReadScope) -> Option<oneshot::Receiver<()>> {
+    fn subscribe_if_behind(&self, scope: ReadScope) -> Option<oneshot::Receiver<()>> {
         let mut state = self.lock();
-        if state.is_caught_up(wanted) || state.dead {
+        if state.is_caught_up(scope) || state.dead {
             return None;
         }
         Some(self.subscribe(&mut state))
@@ -265,9 +265,9 @@ impl ProjectorQueue {
         rx
     }
 
-    fn is_reliable(&self, wanted: ReadScope) -> bool {
+    fn is_reliable(&self, scope: ReadScope) -> bool {
         let state = self.lock();
-        let is_given_up = state.failed_jobs.iter().any(|job_id| wanted.includes(*job_id));
+        let is_given_up = state.failed_jobs.iter().any(|job_id| scope.includes(*job_id));
         !is_given_up && !state.dead
     }
 
@@ -659,11 +659,11 @@ fn open_tables(dir: &Path) -> rusqlite::Result<Connection> {
     let mut views = schema::open_views(dir)?;
     views::set_up(&mut views)?;
     if schema::database_bytes(&views)? <= CHECKED_BYTES_MAX
-        && let Some(flaw) = schema::first_corrupt_page(&views)?
+        && let Some(error) = schema::first_corrupt_page(&views)?
     {
         return Err(rusqlite::Error::SqliteFailure(
             ffi::Error::new(ffi::SQLITE_CORRUPT),
-            Some(flaw),
+            Some(error),
         ));
     }
     Ok(views)

@@ -227,25 +227,25 @@ impl StoreReader {
 
     pub(crate) fn tasks(
         &self,
-        part: RowRange<'_>,
+        range: RowRange<'_>,
         tables: ProjectionStatus,
     ) -> Result<Vec<TaskRow>, StoreError> {
-        let folded = |folded: FoldedJournal| rows_at((0..).zip(folded.fold.tasks()), part.1);
-        self.query_or_fold(part.0, tables, |views| views::tasks(views, part), folded)
+        let folded = |folded: FoldedJournal| rows_at((0..).zip(folded.fold.tasks()), range.1);
+        self.query_or_fold(range.0, tables, |views| views::tasks(views, range), folded)
     }
 
     pub(crate) fn steps(
         &self,
-        part: RowRange<'_>,
+        range: RowRange<'_>,
         tables: ProjectionStatus,
     ) -> Result<Vec<StepRow>, StoreError> {
-        let folded = |folded: FoldedJournal| rows_at(folded.delta.steps, part.1);
-        self.query_or_fold(part.0, tables, |views| views::steps(views, part), folded)
+        let folded = |folded: FoldedJournal| rows_at(folded.delta.steps, range.1);
+        self.query_or_fold(range.0, tables, |views| views::steps(views, range), folded)
     }
 
     pub(crate) fn artifacts(
         &self,
-        part: RowRange<'_>,
+        range: RowRange<'_>,
         tables: ProjectionStatus,
     ) -> Result<Vec<ArtifactRow>, StoreError> {
         let folded = |folded: FoldedJournal| {
@@ -254,10 +254,10 @@ impl StoreReader {
                 reviews,
                 ..
             } = folded.delta;
-            artifacts.retain(|(position, _)| part.1.contains(position));
+            artifacts.retain(|(position, _)| range.1.contains(position));
             join_reviews(artifacts, reviews)
         };
-        self.query_or_fold(part.0, tables, |views| views::artifacts(views, part), folded)
+        self.query_or_fold(range.0, tables, |views| views::artifacts(views, range), folded)
     }
 
     /// Returns the jobs that match `filter`, newest first.

@@ -147,16 +147,16 @@ const JOURNAL_MIGRATIONS: [&str; JOURNAL_FORMAT as usize] = [
 
 /// Opens the journal for its single writer and migrates its tables.
 pub(crate) fn open_journal(dir: &Path, options: &StoreOptions) -> Result<Connection, StoreError> {
-    let refused = |error: rusqlite::Error| open_failure(dir, &error);
-    let mut conn = Connection::open_with_flags(dir.join(JOURNAL_FILE), writer_flags()).map_err(refused)?;
-    configure(&conn, CACHE_KIB).map_err(refused)?;
-    let found = user_version(&conn).map_err(refused)?;
+    let rejected = |error: rusqlite::Error| open_failure(dir, &error);
+    let mut conn = Connection::open_with_flags(dir.join(JOURNAL_FILE), writer_flags()).map_err(rejected)?;
+    configure(&conn, CACHE_KIB).map_err(rejected)?;
+    let found = user_version(&conn).map_err(rejected)?;
     formats::JOURNAL.check(found)?;
-    set_up_durable(&conn).map_err(refused)?;
-    migrate(&mut conn, found).map_err(refused)?;
+    set_up_durable(&conn).map_err(rejected)?;
+    migrate(&mut conn, found).map_err(rejected)?;
     // Set the limit last: a journal that an older version has filled must still open, or nothing could be removed from
     // it.
-    set_size_limit(&conn, options).map_err(refused)?;
+    set_size_limit(&conn, options).map_err(rejected)?;
     Ok(conn)
 }
 

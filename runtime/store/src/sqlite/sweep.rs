@@ -68,8 +68,8 @@ impl SweepBatch {
 }
 
 /// Deletes a batch within the writer's transaction.
-pub(crate) fn remove(conn: &Connection, piece: &SweepBatch) -> rusqlite::Result<()> {
-    match piece {
+pub(crate) fn remove(conn: &Connection, batch: &SweepBatch) -> rusqlite::Result<()> {
+    match batch {
         SweepBatch::Frames {
             keys,
             referenced,

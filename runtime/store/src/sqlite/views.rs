@@ -364,16 +364,16 @@ fn bounds(positions: &Range<u64>) -> [i64; 2] {
     [positions.start, positions.end].map(|position| i64::try_from(position).unwrap_or(i64::MAX))
 }
 
-pub(crate) fn tasks(conn: &Connection, part: RowRange<'_>) -> rusqlite::Result<Vec<TaskRow>> {
+pub(crate) fn tasks(conn: &Connection, range: RowRange<'_>) -> rusqlite::Result<Vec<TaskRow>> {
     let sql =
         "SELECT row FROM tasks WHERE job_id = ?1 AND position >= ?2 AND position < ?3 ORDER BY position";
-    rows_at(conn, sql, part)
+    rows_at(conn, sql, range)
 }
 
-pub(crate) fn steps(conn: &Connection, part: RowRange<'_>) -> rusqlite::Result<Vec<StepRow>> {
+pub(crate) fn steps(conn: &Connection, range: RowRange<'_>) -> rusqlite::Result<Vec<StepRow>> {
     let sql =
         "SELECT row FROM steps WHERE job_id = ?1 AND position >= ?2 AND position < ?3 ORDER BY position";
-    rows_at(conn, sql, part)
+    rows_at(conn, sql, range)
 }
 
 fn rows_at<T: DeserializeOwned>(

@@ -164,17 +164,17 @@ impl QueueGauge {
 
 impl WriterHandle {
     /// Queues an operation and waits until it is durable or rejected. Fails immediately if the queue is full.
-    pub(crate) async fn submit(&self, work: WriteOp) -> WriteResult {
-        self.enqueue(work)?.await
+    pub(crate) async fn submit(&self, op: WriteOp) -> WriteResult {
+        self.enqueue(op)?.await
     }
 
     /// Queues an operation, and returns a future that resolves once it is durable or rejected. Fails immediately if the
     /// queue is full.
     pub(crate) fn enqueue(
         &self,
-        work: WriteOp,
+        op: WriteOp,
     ) -> Result<impl Future<Output = WriteResult> + Send + 'static, StoreError> {
-        let reply = self.try_push(work)?;
+        let reply = self.try_push(op)?;
         let health = Arc::clone(&self.health);
         Ok(async move { reply.await.unwrap_or_else(|_| Err(health.closed_error())) })
     }
@@ -456,9 +456,10 @@ impl JournalWriter {
             gate.hold(group.apply(work)?);
         }
         let report = group.finish()?;
-        let began = self.clock.mono();
+        let started = self.clock.mono();
         tx.commit().map_err(|error| write_failure(&error))?;
-        ::metrics::histogram!(metrics::COMMIT).record(self.clock.mono().saturating_sub(began).as_secs_f64());
+        ::metrics::histogram!(metrics::COMMIT)
+            .record(self.clock.mono().saturating_sub(started).as_secs_f64());
         // Check before acknowledging anything, because the next process will read whichever file is at the path.
         self.journal.check()?;
         Ok((gate.synced(), report))
@@ -472,10 +473,10 @@ impl JournalWriter {
     }
 
     fn checkpoint(&mut self, mode: &str) -> Result<(), WriterStopped> {
-        let began = self.clock.mono();
+        let started = self.clock.mono();
         let done = schema::checkpoint(&self.conn, mode);
         ::metrics::histogram!(metrics::CHECKPOINT)
-            .record(self.clock.mono().saturating_sub(began).as_secs_f64());
+            .record(self.clock.mono().saturating_sub(started).as_secs_f64());
         let is_whole = done.map_err(|error| {
             self.health.stop(write_failure(&error));
             WriterStopped

@@ -120,9 +120,14 @@ impl RunBuiltinTool for ReadFile {
 }
 
 impl ReadFile {
-    fn format_output(&self, document: &Document, shown: &FileExcerpt, passages: Vec<Passage>) -> ToolOutput {
-        let start = shown.start;
-        let end = shown.end;
+    fn format_output(
+        &self,
+        document: &Document,
+        excerpt: &FileExcerpt,
+        passages: Vec<Passage>,
+    ) -> ToolOutput {
+        let start = excerpt.start;
+        let end = excerpt.end;
         let all = document.bytes;
         // If the range starts below a table's header, include the header.
         let header = passages.first().and_then(|first| first.structure.header.as_ref());
@@ -130,7 +135,7 @@ impl ReadFile {
         let mut text = format!(
             "{}, bytes {start} to {end} of {all}:\n{header}{}\n",
             name::for_display(&document.path),
-            shown.text
+            excerpt.text
         );
         if end < all {
             let rest = format!(
@@ -210,15 +215,15 @@ fn decode_non_utf8(bytes: &[u8], start: u64, encoding: Encoding) -> Option<FileE
 }
 
 /// Returns the passages that are entirely within the range.
-fn passages(view: &InputView, document: &Document, shown: &FileExcerpt) -> Result<Vec<Passage>, String> {
+fn passages(view: &InputView, document: &Document, excerpt: &FileExcerpt) -> Result<Vec<Passage>, String> {
     let slice = DocumentSlice {
         path: document.path.clone(),
         digest: document.digest,
-        start: shown.start,
-        end: shown.end,
+        start: excerpt.start,
+        end: excerpt.end,
     };
     let mut passages = view.sources().read(&slice).map_err(|error| error.to_string())?;
-    passages.retain(|passage| passage.end <= shown.end);
+    passages.retain(|passage| passage.end <= excerpt.end);
     Ok(passages)
 }
 

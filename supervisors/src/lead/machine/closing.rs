@@ -190,29 +190,29 @@ impl<B: MutantConfig> Lead<B> {
     }
 
     /// Pauses the job because one of its agents cannot continue until a blocker is cleared.
-    pub(super) fn on_blocked(&mut self, from: AgentKey, obstacle: Box<Blocker>) {
+    pub(super) fn on_blocked(&mut self, from: AgentKey, blocker: Box<Blocker>) {
         self.phases.remove_agent(from);
-        self.mark_killed_in_doubt(from.task_id, &obstacle);
+        self.mark_killed_in_doubt(from.task_id, &blocker);
         self.journal.release_task(from.task_id);
-        self.close(StopMode::Blocked(obstacle));
+        self.close(StopMode::Blocked(blocker));
     }
 
     /// Starts closing the job, after which no new step is granted. Agents are stopped, unless
     /// [`StopMode::lets_calls_finish`] allows the calls that are already paid for to finish and be recorded.
-    pub(super) fn close(&mut self, closing: StopMode) {
+    pub(super) fn close(&mut self, mode: StopMode) {
         let may_close = match &self.state {
             LeadState::Working => true,
             // A cancelled job never ends as paused, and the first reason for a pause wins, so that errors during
             // shutdown cannot lose the partial result. Only a stopping node does not wait for the agents.
-            LeadState::Closing(earlier) => *earlier != StopMode::Cancel && closing.overrides(earlier),
-            LeadState::Composing(_) => closing == StopMode::Cancel,
+            LeadState::Closing(earlier) => *earlier != StopMode::Cancel && mode.overrides(earlier),
+            LeadState::Composing(_) => mode == StopMode::Cancel,
             LeadState::New | LeadState::Ended => false,
         };
         if !may_close {
             return;
         }
-        let lets_calls_end = closing.lets_calls_finish();
-        self.state = LeadState::Closing(closing);
+        let lets_calls_end = mode.lets_calls_finish();
+        self.state = LeadState::Closing(mode);
         self.has_progressed = false;
         self.phases
             .retain(|phase| matches!(phase, TaskPhase::Recalling(_) | TaskPhase::Working(_)));
@@ -290,8 +290,7 @@ impl<B: MutantConfig> Lead<B> {
                 }
             }
             Some(mut pause) => {
-                if matches!(&closing, StopMode::Blocked(obstacle) if matches!(**obstacle, Blocker::Budget(_)))
-                {
+                if matches!(&closing, StopMode::Blocked(blocker) if matches!(**blocker, Blocker::Budget(_))) {
                     pause.detail.extend(self.failed_tries_note());
                 }
                 let until = if closing.is_outage() {
@@ -307,10 +306,10 @@ impl<B: MutantConfig> Lead<B> {
 
     /// Whether enough outcomes have been reported to the knowledge actor for the job to stop. A resumable job reports
     /// the rest when it resumes, and a node that is stopping immediately does not wait.
-    fn has_reported_enough(&mut self, closing: &StopMode) -> bool {
-        match closing {
+    fn has_reported_enough(&mut self, mode: &StopMode) -> bool {
+        match mode {
             StopMode::Cancel => self.poll_final_reports(),
-            _ if closing.is_immediate() => true,
+            _ if mode.is_immediate() => true,
             _ if self.has_nothing_left() => self.poll_final_reports(),
             _ => !self.journal.is_reporting(),
         }

@@ -104,10 +104,10 @@ impl StopMode {
                 obstacle: None,
                 provider,
             }),
-            Self::Blocked(obstacle) => Some(PauseReason {
+            Self::Blocked(blocker) => Some(PauseReason {
                 reason: ReasonCode::Held,
-                detail: obstacle.to_string(),
-                obstacle: Some(obstacle),
+                detail: blocker.to_string(),
+                obstacle: Some(blocker),
                 provider: None,
             }),
             Self::Drain => Self::interrupted().into_pause_reason(),

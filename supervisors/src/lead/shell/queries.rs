@@ -100,13 +100,13 @@ async fn compose_partial_result(partial: &PartialResult, ports: &AgentPorts) -> 
     }
     let role = ports.roles.get(partial.node.role.as_ref()?)?;
     let composer = ports.natives.composer_named(role.spec.compose.as_ref()?)?;
-    let ground = TaskInputs {
+    let context = TaskInputs {
         item: None,
         inputs: &partial.inputs,
         coverage: &partial.covered,
         target: None,
     };
-    let task = load_task_view(ports, &partial.spec, &partial.node, &RoleInput::Outputs, ground)
+    let task = load_task_view(ports, &partial.spec, &partial.node, &RoleInput::Outputs, context)
         .await
         .ok()?;
     let composer = Arc::clone(composer);

@@ -167,14 +167,14 @@ impl PlainCallJournal {
     }
 
     /// Cancels the job. If a blocker is the cause, a pause event in the same frame records it.
-    pub(super) async fn cancel(&mut self, obstacle: Option<Box<Blocker>>) -> Result<(), UserError> {
-        self.events.extend(obstacle.map(|obstacle| JobEvent::JobPaused {
+    pub(super) async fn cancel(&mut self, blocker: Option<Box<Blocker>>) -> Result<(), UserError> {
+        self.events.extend(blocker.map(|blocker| JobEvent::JobPaused {
             reason: ReasonCode::Held,
             partial: None,
             wall_ms: 0,
-            detail: obstacle.to_string(),
+            detail: blocker.to_string(),
             until: None,
-            obstacle: Some(obstacle),
+            obstacle: Some(blocker),
             provider: None,
         }));
         self.events.push(JobEvent::TaskCancelled {

@@ -76,12 +76,12 @@ impl BundleReader<'_> {
     /// Returns the method of an HTTP tool, which must match its effect class.
     pub(super) fn http_method(&mut self, source: &ToolSource<'_>) -> HttpMethod {
         let effect = source.file.effect.0;
-        let usual = if effect.writes() {
+        let default = if effect.writes() {
             HttpMethod::Post
         } else {
             HttpMethod::Get
         };
-        let method = source.file.method.unwrap_or(usual);
+        let method = source.file.method.unwrap_or(default);
         if effect.writes() && method.is_get() {
             let remedy = "use `POST`, `PUT`, `PATCH` or `DELETE`";
             self.error(

@@ -65,7 +65,7 @@ pub async fn workspace(options: &DaemonOptions) -> Result<WorkspaceCost, UserErr
     )?;
     let subject = KnowledgeBenchDaemon::start(&options.program, folder.path(), "data").await?;
     let project = folder.path().join("project");
-    let colony = &subject.client;
+    let services = &subject.client;
     let n = options.common.n;
     let clock = SystemClock::new();
     let mut turns = Vec::new();
@@ -78,11 +78,11 @@ pub async fn workspace(options: &DaemonOptions) -> Result<WorkspaceCost, UserErr
                 "name": "bench", "goal": commands.to_string(), "bundle": "bench", "inputs": [{ "path": "project" }],
                 "workspace": true, "work": { "steps_per_task_max": 2 * COMMANDS },
             });
-            let began = clock.mono();
-            let job_id = submit(colony, parse(spec)?).await?;
-            require_success(wait_for_end(colony, job_id).await?)?;
-            times[index] = clock.mono().saturating_sub(began).as_secs_f64() * 1e3;
-            let rows = colony.jobs.artifacts(job_id).await?;
+            let started = clock.mono();
+            let job_id = submit(services, parse(spec)?).await?;
+            require_success(wait_for_end(services, job_id).await?)?;
+            times[index] = clock.mono().saturating_sub(started).as_secs_f64() * 1e3;
+            let rows = services.jobs.artifacts(job_id).await?;
             let edits = rows.iter().filter(|row| row.version.name == EDITS);
             version_bytes = edits.map(|row| row.version.bytes).fold(version_bytes, u64::max);
         }

@@ -326,11 +326,11 @@ impl BenchFleet {
         let mut looking = JoinSet::new();
         looking.spawn(try_join_all(looks));
         let sent_before = own.transport.sent_bytes.load(Ordering::Relaxed);
-        let began = self.clock.mono();
+        let started = self.clock.mono();
         let at = self.clock.now();
         let concluding = async {
             own.knowledge.conclude(success_report(receipt, at)).await?;
-            Ok::<Duration, UserError>(self.clock.mono().saturating_sub(began))
+            Ok::<Duration, UserError>(self.clock.mono().saturating_sub(started))
         };
         let looked = async {
             let mut last = at;

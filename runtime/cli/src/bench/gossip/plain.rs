@@ -50,7 +50,7 @@ impl PlainConnections {
 
     /// Sends a message to all readers, and returns the time until the last one has received it.
     pub(super) async fn broadcast(&mut self, clock: &dyn Clock) -> Result<Duration, UserError> {
-        let began = clock.mono();
+        let started = clock.mono();
         for stream in &mut self.streams {
             stream.write_all(&self.message).await.map_err(connection_error)?;
         }
@@ -59,7 +59,7 @@ impl PlainConnections {
             has_read
                 .ok_or_else(|| UserError::new(&codes::DEFECT, "a baseline connection closed unexpectedly"))?;
         }
-        Ok(clock.mono().saturating_sub(began))
+        Ok(clock.mono().saturating_sub(started))
     }
 }
 

@@ -67,10 +67,10 @@ pub(super) async fn start(pair: &HostPair, options: &ServeOptions) -> Result<Sta
 /// Starts a daemon on `data_dir`, measures the time until it is ready, and kills it.
 async fn ready_ms(pair: &HostPair, options: &ServeOptions, data_dir: &Path) -> Result<f64, UserError> {
     let clock = &pair.embedded.clock;
-    let began = clock.mono();
+    let started = clock.mono();
     let daemon = ChildDaemon::start(&options.program, &pair.config, data_dir).await?;
     daemon.wait_ready().await?;
-    let took = clock.mono().saturating_sub(began);
+    let took = clock.mono().saturating_sub(started);
     daemon.kill().await?;
     Ok(took.as_secs_f64() * 1e3)
 }

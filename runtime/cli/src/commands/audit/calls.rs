@@ -86,7 +86,7 @@ async fn read(
 ) -> Result<Vec<AuditedCall>, CommandFailure> {
     let tenant = arguments.tenant.as_ref();
     let jobs = match connect::daemon_services(setting, tenant.cloned()).await? {
-        Some(colony) => colony.jobs,
+        Some(services) => services.jobs,
         None => connect::jobs(setting).await?,
     };
     let mut query = CallAuditQuery {

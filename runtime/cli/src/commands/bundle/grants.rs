@@ -163,11 +163,11 @@ pub(super) fn table(all: &[BundleGrant]) -> Table {
 
 /// Returns the permissions that differ from the defaults.
 fn non_default_permits(may: &Permits) -> Map<String, Value> {
-    let usual = json!(Permits::default());
+    let default = json!(Permits::default());
     match json!(may) {
         Value::Object(own) => own
             .into_iter()
-            .filter(|(key, value)| usual[key] != *value)
+            .filter(|(key, value)| default[key] != *value)
             .collect(),
         _ => Map::new(),
     }

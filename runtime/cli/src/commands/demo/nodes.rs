@@ -89,10 +89,11 @@ impl DemoNode {
         let process = self
             .process
             .insert(spawned.map_err(|error| cannot_start(&error))?);
-        let colony = DaemonClient::new(&Address::Socket(self.dir.join("anthill.sock")), None)?.services(None);
+        let services =
+            DaemonClient::new(&Address::Socket(self.dir.join("anthill.sock")), None)?.services(None);
         for _ in 0..POLLS_MAX {
-            if self.dir.join("anthill.sock").exists() && colony.jobs.actor_tree(None).await.is_ok() {
-                self.client = Some(colony);
+            if self.dir.join("anthill.sock").exists() && services.jobs.actor_tree(None).await.is_ok() {
+                self.client = Some(services);
                 return Ok(());
             }
             if !matches!(process.try_wait(), Ok(None)) {

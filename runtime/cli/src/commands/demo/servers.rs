@@ -131,11 +131,11 @@ async fn respond(
     Ok(response.body(text.into()).unwrap_or_default())
 }
 
-fn count_response(node: &mut NodeCounts, answer: &DemoModelResponse) {
+fn count_response(node: &mut NodeCounts, response: &DemoModelResponse) {
     node.calls += 1;
     if let DemoModelResponse::Reply {
         ticket, is_revision, ..
-    } = answer
+    } = response
     {
         node.tickets.insert(ticket.clone());
         node.rejected.extend(is_revision.then(|| ticket.clone()));
@@ -143,9 +143,9 @@ fn count_response(node: &mut NodeCounts, answer: &DemoModelResponse) {
 }
 
 /// Encodes a response as a Chat Completions event stream.
-fn encode_stream(request: &Value, answer: DemoModelResponse) -> String {
+fn encode_stream(request: &Value, response: DemoModelResponse) -> String {
     let turn = request["messages"].as_array().map_or(0, Vec::len);
-    let (delta, finish) = match answer {
+    let (delta, finish) = match response {
         DemoModelResponse::Text(text) | DemoModelResponse::Reply { text, .. } => {
             (json!({ "content": text }), "stop")
         }

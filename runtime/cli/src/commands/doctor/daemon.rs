@@ -31,8 +31,8 @@ const CERTIFICATE_WARNING_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 pub(super) fn doctor(common: &GlobalOptions, console: &mut Console) -> Result<u8, CommandFailure> {
     let setting = common.load_settings(None)?;
     blocking::block_on(async {
-        let colony = connect::require_daemon(&setting, None).await?;
-        let checks = DaemonReport::fetch(&colony)
+        let services = connect::require_daemon(&setting, None).await?;
+        let checks = DaemonReport::fetch(&services)
             .await?
             .checks(&setting.call, boot::clock().now());
         print_checks(&checks, &[], console)?;
@@ -53,13 +53,13 @@ pub(in crate::commands) struct DaemonReport {
 
 impl DaemonReport {
     /// Queries a daemon. Fails if the health query does; other errors are stored in their fields.
-    pub(in crate::commands) async fn fetch(colony: &CallerServices) -> Result<Self, UserError> {
+    pub(in crate::commands) async fn fetch(services: &CallerServices) -> Result<Self, UserError> {
         Ok(Self {
-            health: colony.upkeep.health().await?,
-            holds: colony.holds.list().await,
-            levels: colony.holds.degraded().await,
-            tenants: colony.tenants.tenants().await,
-            nodes: colony.fleet.nodes().await,
+            health: services.upkeep.health().await?,
+            holds: services.holds.list().await,
+            levels: services.holds.degraded().await,
+            tenants: services.tenants.tenants().await,
+            nodes: services.fleet.nodes().await,
         })
     }
 

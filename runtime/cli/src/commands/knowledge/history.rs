@@ -98,13 +98,13 @@ fn exposed_nodes(exposures: &[ExposureRow], names: &BTreeMap<u64, String>) -> Op
 
 /// Prints a signal's origin, and the nodes on which it was shown.
 fn print_origin(
-    life: &SignalHistory,
+    history: &SignalHistory,
     names: &OriginNames,
     console: &mut Console,
 ) -> Result<(), CommandFailure> {
-    let SignalHistory { row, author, .. } = life;
-    let born = match life.born_in {
-        Some(job_id) => format!("in {job_id}, {}", display::moment(life.created)),
+    let SignalHistory { row, author, .. } = history;
+    let born = match history.born_in {
+        Some(job_id) => format!("in {job_id}, {}", display::moment(history.created)),
         None => "as a built-in or by a user".to_owned(),
     };
     console.line(format!("  created   {born}, source: {}", row.source))?;
@@ -113,7 +113,7 @@ fn print_origin(
         names.author(*author),
         visibility_label(row.share)
     ))?;
-    if let Some(nodes) = exposed_nodes(&life.exposures, &names.nodes) {
+    if let Some(nodes) = exposed_nodes(&history.exposures, &names.nodes) {
         console.line(format!("  shown on  {nodes}"))?;
     }
     Ok(())

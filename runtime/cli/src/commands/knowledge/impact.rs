@@ -8,26 +8,26 @@ use crate::display;
 /// Maximum number of lines per list in text output. `--json` has all entries.
 const LINES_MAX: usize = 20;
 
-pub(super) fn show(reach: &RevocationImpact, console: &mut Console) -> Result<u8, CommandFailure> {
+pub(super) fn show(impact: &RevocationImpact, console: &mut Console) -> Result<u8, CommandFailure> {
     if console.is_json() {
-        console.document(reach)?;
+        console.document(impact)?;
         return Ok(0);
     }
     console.line(format!(
         "{} revoked: {} directly, {} derived",
-        display::counted(reach.revoked.len() as u64, "signal"),
-        reach.named.len(),
-        reach.revoked.len().saturating_sub(reach.named.len())
+        display::counted(impact.revoked.len() as u64, "signal"),
+        impact.named.len(),
+        impact.revoked.len().saturating_sub(impact.named.len())
     ))?;
-    let signals: Vec<String> = reach.revoked.iter().map(ToString::to_string).collect();
+    let signals: Vec<String> = impact.revoked.iter().map(ToString::to_string).collect();
     print_list("", &signals, console)?;
-    let tasks: Vec<String> = reach
+    let tasks: Vec<String> = impact
         .tasks
         .iter()
         .map(|task| format!("{} of {}", task.task_id, task.job_id))
         .collect();
     print_list("affected tasks", &tasks, console)?;
-    let artifacts: Vec<String> = reach
+    let artifacts: Vec<String> = impact
         .artifacts
         .iter()
         .map(|made| {
@@ -38,17 +38,17 @@ pub(super) fn show(reach: &RevocationImpact, console: &mut Console) -> Result<u8
         })
         .collect();
     print_list("artifacts of these tasks", &artifacts, console)?;
-    let calls: Vec<String> = reach
+    let calls: Vec<String> = impact
         .tool_calls
         .iter()
         .map(|call| format!("{} `{}` of {}", call.call_id, call.tool, call.job_id))
         .collect();
     print_list("tool calls of these tasks", &calls, console)?;
-    if reach.recalls > 0 {
-        let recalls = display::counted(reach.recalls, "recall");
+    if impact.recalls > 0 {
+        let recalls = display::counted(impact.recalls, "recall");
         console.line(format!("shown in {recalls} of external agents"))?;
     }
-    if let Some(elsewhere) = &reach.elsewhere {
+    if let Some(elsewhere) = &impact.elsewhere {
         console.line(format!(
             "on {}: {} of {} affected",
             display::counted(elsewhere.nodes, "other node"),

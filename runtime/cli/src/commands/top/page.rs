@@ -120,18 +120,18 @@ pub(super) fn render(state: &TopState, area: Rect) -> Text<'static> {
 }
 
 /// Renders the page as plain text of unlimited height: attention items, jobs, tenants and nodes.
-pub(super) fn render_plain(told: &DaemonSnapshot, page: &JobPage) -> Vec<String> {
+pub(super) fn render_plain(snapshot: &DaemonSnapshot, page: &JobPage) -> Vec<String> {
     let room = RenderSize {
         width: PLAIN_WIDTH,
         height: usize::MAX,
     };
-    let mut lines = vec![Line::from(title(told))];
-    lines.extend(told.attention.iter().map(format_item).map(Line::from));
-    let tenant_rows = told.report.tenants.as_deref();
-    let node_rows = told.report.nodes.as_deref();
+    let mut lines = vec![Line::from(title(snapshot))];
+    lines.extend(snapshot.attention.iter().map(format_item).map(Line::from));
+    let tenant_rows = snapshot.report.tenants.as_deref();
+    let node_rows = snapshot.report.nodes.as_deref();
     let job_columns = job_columns(page);
     for (columns, rows) in [
-        (&job_columns[..], Some(job_cells(page, told.polled_at))),
+        (&job_columns[..], Some(job_cells(page, snapshot.polled_at))),
         (&TENANT_COLUMNS[..], tenant_rows.ok().map(tenant_cells)),
         (&NODE_COLUMNS[..], node_rows.ok().map(node_cells)),
     ] {
@@ -161,11 +161,11 @@ fn header(state: &TopState, width: usize) -> Vec<Line<'static>> {
     lines
 }
 
-fn title(told: &DaemonSnapshot) -> String {
+fn title(snapshot: &DaemonSnapshot) -> String {
     let DaemonHealth {
         version, up_ms, jobs, ..
-    } = &told.report.health;
-    let tenants = told.report.tenants.as_deref().unwrap_or_default();
+    } = &snapshot.report.health;
+    let tenants = snapshot.report.tenants.as_deref().unwrap_or_default();
     let today: u64 = tenants.iter().map(|row| row.today.usd_micro).sum();
     // In a cluster, the health report counts only one node's jobs, while the tenant rows count all of them.
     let jobs = (*jobs).max(tenants.iter().map(|row| row.jobs).sum());
@@ -174,7 +174,7 @@ fn title(told: &DaemonSnapshot) -> String {
         display::time(*up_ms),
         display::counted(jobs, "job"),
         format_cost(today),
-        display::moment(told.polled_at).split_off(11),
+        display::moment(snapshot.polled_at).split_off(11),
     )
 }
 
@@ -215,20 +215,20 @@ fn attention_summary(state: &TopState, width: usize) -> Vec<Line<'static>> {
         .collect()
 }
 
-fn format_item(need: &AttentionItem) -> String {
+fn format_item(item: &AttentionItem) -> String {
     format!(
         "! {}: {}",
-        display::sanitize_line(&need.about),
-        display::sanitize_line(&need.text)
+        display::sanitize_line(&item.about),
+        display::sanitize_line(&item.text)
     )
 }
 
 /// Renders the open job, or else the current list.
-fn body(state: &TopState, room: RenderSize) -> Vec<Line<'static>> {
+fn body(state: &TopState, size: RenderSize) -> Vec<Line<'static>> {
     let cursor = Some(state.selected_row());
     if let Some(open) = &state.open {
         return match &open.job {
-            Some(job) => job_details(job, &state.call, cursor, room),
+            Some(job) => job_details(job, &state.call, cursor, size),
             None => vec![Line::from("loading the job")],
         };
     }
@@ -236,34 +236,34 @@ fn body(state: &TopState, room: RenderSize) -> Vec<Line<'static>> {
         return Vec::new();
     };
     let listed = match state.view {
-        TopView::Attention => return attention_list(&told.attention, state.selected_row(), room),
+        TopView::Attention => return attention_list(&told.attention, state.selected_row(), size),
         TopView::Jobs => match &state.jobs {
             Some(page) => Ok(table::lines(
                 &job_columns(page),
                 job_cells(page, told.polled_at),
                 cursor,
-                room,
+                size,
             )),
             None => return vec![Line::from("loading jobs")],
         },
         TopView::Tenants => {
             let rows = told.report.tenants.as_ref();
-            rows.map(|rows| table::lines(&TENANT_COLUMNS, tenant_cells(rows), cursor, room))
+            rows.map(|rows| table::lines(&TENANT_COLUMNS, tenant_cells(rows), cursor, size))
         }
         TopView::Nodes => {
             let rows = told.report.nodes.as_ref();
-            rows.map(|rows| table::lines(&NODE_COLUMNS, node_cells(rows), cursor, room))
+            rows.map(|rows| table::lines(&NODE_COLUMNS, node_cells(rows), cursor, size))
         }
     };
     listed.unwrap_or_else(|problem| {
         let told = state.call.message_and_remedy(problem);
-        let lines = told.iter().flat_map(|text| table::wrap(text, room.width));
+        let lines = told.iter().flat_map(|text| table::wrap(text, size.width));
         lines.map(Line::from).collect()
     })
 }
 
 /// Renders all attention items in full. If they do not fit, the list starts at the selected one.
-fn attention_list(needs: &[AttentionItem], mark: usize, room: RenderSize) -> Vec<Line<'static>> {
+fn attention_list(needs: &[AttentionItem], mark: usize, size: RenderSize) -> Vec<Line<'static>> {
     let mut lines: Vec<Line<'static>> = Vec::new();
     let mut begin = 0;
     for (place, need) in needs.iter().enumerate() {
@@ -275,7 +275,7 @@ fn attention_list(needs: &[AttentionItem], mark: usize, room: RenderSize) -> Vec
         } else {
             Modifier::empty()
         };
-        let wrapped = table::wrap(&format_item(need), room.width.saturating_sub(4));
+        let wrapped = table::wrap(&format_item(need), size.width.saturating_sub(4));
         let signs = [if place == mark { "> " } else { "  " }].into_iter();
         for (sign, line) in signs.chain(std::iter::repeat("    ")).zip(wrapped) {
             lines.push(Line::styled(format!("{sign}{line}"), style));
@@ -284,7 +284,7 @@ fn attention_list(needs: &[AttentionItem], mark: usize, room: RenderSize) -> Vec
     if needs.is_empty() {
         lines.push(Line::from("  nothing needs attention"));
     }
-    if lines.len() > room.height {
+    if lines.len() > size.height {
         lines.drain(..begin);
     }
     lines
@@ -295,7 +295,7 @@ fn job_details(
     job: &JobDetails,
     call: &CliInvocation,
     mark: Option<usize>,
-    room: RenderSize,
+    size: RenderSize,
 ) -> Vec<Line<'static>> {
     let row = &job.view.row;
     let about = format!(
@@ -308,21 +308,21 @@ fn job_details(
         format_cost(row.spent.usd_micro),
         display::count(row.spent.tokens_in + row.spent.tokens_out),
     );
-    let mut lines: Vec<Line<'static>> = table::wrap(&about, room.width)
+    let mut lines: Vec<Line<'static>> = table::wrap(&about, size.width)
         .into_iter()
         .map(|line| Line::styled(line, Modifier::BOLD))
         .collect();
     let reasons = job.why.reasons.iter();
     let reasons = reasons.map(|reason| format!("- {}", format_reason(reason, call)));
-    let reasons = reasons.flat_map(|reason| table::wrap(&reason, room.width));
+    let reasons = reasons.flat_map(|reason| table::wrap(&reason, size.width));
     // Leave space for the tasks.
-    lines.extend(reasons.map(Line::from).take(room.height / 2));
-    let height = room.height.saturating_sub(lines.len());
+    lines.extend(reasons.map(Line::from).take(size.height / 2));
+    let height = size.height.saturating_sub(lines.len());
     lines.extend(table::lines(
         &TASK_COLUMNS,
         task_cells(job),
         mark,
-        RenderSize { height, ..room },
+        RenderSize { height, ..size },
     ));
     lines
 }
@@ -390,8 +390,8 @@ fn blocked_reason(view: &JobView, whys: &[JobExplanation]) -> String {
 fn task_cells(job: &JobDetails) -> Vec<Cells> {
     let cells = |(name, task): (String, &TaskRow)| {
         let time = task.started_at.zip(task.ended_at);
-        let usual = job.model.as_ref().filter(|_| task.spent.tokens_in > 0);
-        let model = task.model.as_ref().or(usual);
+        let default = job.model.as_ref().filter(|_| task.spent.tokens_in > 0);
+        let model = task.model.as_ref().or(default);
         let reason = task.reason.map(|reason| reason.to_string());
         let parked = job
             .parked

@@ -123,11 +123,11 @@ pub(super) struct JobDetails {
 
 /// Polls a daemon. A timeout is reported as the daemon being unavailable.
 pub(super) async fn poll_daemon(
-    colony: &CallerServices,
-    wanted: PollRequest,
+    services: &CallerServices,
+    request: PollRequest,
     now: Timestamp,
 ) -> Result<PollResponse, UserError> {
-    let told = tokio::time::timeout(POLL_TIMEOUT, fetch_all(colony, wanted, now)).await;
+    let told = tokio::time::timeout(POLL_TIMEOUT, fetch_all(services, request, now)).await;
     told.unwrap_or_else(|_| {
         Err(UserError::new(
             &codes::SERVER_AWAY,
@@ -137,16 +137,16 @@ pub(super) async fn poll_daemon(
 }
 
 async fn fetch_all(
-    colony: &CallerServices,
-    wanted: PollRequest,
+    services: &CallerServices,
+    request: PollRequest,
     now: Timestamp,
 ) -> Result<PollResponse, UserError> {
-    let jobs = &*colony.jobs;
+    let jobs = &*services.jobs;
     let (report, paused, stalled, rows) = tokio::try_join!(
-        DaemonReport::fetch(colony),
+        DaemonReport::fetch(services),
         jobs.list(full_page_filter(JobStatus::Paused)),
-        stalled_jobs(jobs, &wanted.whys, now),
-        fetch_rows(jobs, &wanted, now)
+        stalled_jobs(jobs, &request.whys, now),
+        fetch_rows(jobs, &request, now)
     )?;
     Ok(PollResponse {
         polled_at: now,
@@ -154,7 +154,7 @@ async fn fetch_all(
         paused,
         calls: open_calls(jobs).await,
         stalled,
-        list: wanted.list,
+        list: request.list,
         rows,
     })
 }
@@ -240,10 +240,10 @@ fn idle_ms(row: &JobRow, now: Timestamp) -> u64 {
 
 async fn fetch_rows(
     jobs: &dyn JobReads,
-    wanted: &PollRequest,
+    request: &PollRequest,
     now: Timestamp,
 ) -> Result<ListRows, UserError> {
-    match &wanted.list {
+    match &request.list {
         VisibleList::Jobs {
             state,
             search,
@@ -254,15 +254,15 @@ async fn fetch_rows(
                 before: *before,
                 // The search is applied on the client, so it needs a full page.
                 rows_max: if search.is_empty() {
-                    wanted.rows_max
+                    request.rows_max
                 } else {
                     PAGE_ROWS_MAX
                 },
                 ..JobFilter::default()
             };
-            fetch_job_page(jobs, filter, search, wanted, now).await
+            fetch_job_page(jobs, filter, search, request, now).await
         }
-        VisibleList::Tasks { job_id, from } => fetch_job_details(jobs, *job_id, *from, wanted).await,
+        VisibleList::Tasks { job_id, from } => fetch_job_details(jobs, *job_id, *from, request).await,
         VisibleList::Nothing => Ok(ListRows::Nothing),
     }
 }
@@ -271,7 +271,7 @@ async fn fetch_job_page(
     jobs: &dyn JobReads,
     filter: JobFilter,
     search: &str,
-    wanted: &PollRequest,
+    request: &PollRequest,
     now: Timestamp,
 ) -> Result<ListRows, UserError> {
     let read_max = filter.rows_max;
@@ -279,14 +279,14 @@ async fn fetch_job_page(
     let oldest = found.last().filter(|_| found.len() >= read_max);
     let mut next = oldest.map(|job| job.row.job_id);
     found.retain(|job| matches_search(&job.row, search));
-    if found.len() > wanted.rows_max {
-        found.truncate(wanted.rows_max);
+    if found.len() > request.rows_max {
+        found.truncate(request.rows_max);
         next = found.last().map(|job| job.row.job_id);
     }
     let is_still = |row: &JobRow| row.status == JobStatus::Running && idle_ms(row, now) >= IDLE_MS;
     let still = found.iter().filter(|job| is_still(&job.row));
     let still: Vec<JobId> = still.map(|job| job.row.job_id).collect();
-    let whys = wanted
+    let whys = request
         .whys
         .get_or_query(|job_id| jobs.why(job_id), &still, now)
         .await;
@@ -309,13 +309,13 @@ async fn fetch_job_details(
     jobs: &dyn JobReads,
     job_id: JobId,
     from: u64,
-    wanted: &PollRequest,
+    request: &PollRequest,
 ) -> Result<ListRows, UserError> {
     let view = match jobs.show(job_id).await {
         Err(problem) if problem.code == &codes::JOB_NOT_FOUND => return Ok(ListRows::Tasks(None)),
         view => view?,
     };
-    let model = match &wanted.model {
+    let model = match &request.model {
         Some(model) => Some(model.clone()),
         None => fetch_model(jobs, job_id).await?,
     };
@@ -324,7 +324,9 @@ async fn fetch_job_details(
         view,
         why: jobs.why(job_id).await?,
         model,
-        tasks: jobs.tasks_at(job_id, from..from + wanted.rows_max as u64).await?,
+        tasks: jobs
+            .tasks_at(job_id, from..from + request.rows_max as u64)
+            .await?,
     }))))
 }
 

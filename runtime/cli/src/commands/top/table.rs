@@ -54,20 +54,20 @@ pub(super) fn lines(
     columns: &[Column],
     rows: Vec<Cells>,
     mark: Option<usize>,
-    room: RenderSize,
+    size: RenderSize,
 ) -> Vec<Line<'static>> {
-    let width = room.width.saturating_sub(2);
+    let width = size.width.saturating_sub(2);
     let heads: Vec<String> = columns.iter().map(|column| column.header.to_owned()).collect();
     let head = Line::styled(
         format!("  {}", format_row(columns, &heads, width)),
         Modifier::REVERSED,
     );
-    let mut visible = room.height;
+    let mut visible = size.height;
     let mut first = 0;
     let mut note = Vec::new();
     if let Some(mark) = mark {
         // One line for the header, and a blank one before the note.
-        let free = room.height.saturating_sub(2);
+        let free = size.height.saturating_sub(2);
         let text = rows.get(mark).and_then(|(texts, _)| texts.last());
         let text = text.into_iter().flat_map(|text| wrap(text, width));
         note.push(String::new());

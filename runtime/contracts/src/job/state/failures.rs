@@ -120,16 +120,16 @@ impl FailureIndex {
                 message: message.clone(),
             })
         });
-        let mut trouble = FailureSummary {
+        let mut failure = FailureSummary {
             failed_tasks: nodes.map(|(_, failed)| failed.len() as u64).sum(),
             tasks: tasks.collect(),
             tools: tools.take(FailureSummary::NAMED_MAX).collect(),
         };
         if job.has_batches() && job.row_counts().failed > 0 {
-            trouble.failed_tasks = job.row_counts().failed;
-            trouble.tasks = job.failed_rows().take(FailureSummary::NAMED_MAX).collect();
+            failure.failed_tasks = job.row_counts().failed;
+            failure.tasks = job.failed_rows().take(FailureSummary::NAMED_MAX).collect();
         }
-        (!trouble.is_empty()).then(|| Box::new(trouble))
+        (!failure.is_empty()).then(|| Box::new(failure))
     }
 }
 

@@ -50,7 +50,7 @@ impl TaskState {
 
     /// Returns the steps of one model. `tier` is an index into `refused_tiers`, or its length for the current model.
     pub fn steps_of_tier(&self, tier: usize) -> &[StepRecord] {
-        let end_of = |tier: usize| self.refused_tiers.get(tier).map(|refused| refused.steps);
+        let end_of = |tier: usize| self.refused_tiers.get(tier).map(|rejected| rejected.steps);
         let begin = tier.checked_sub(1).and_then(end_of).unwrap_or_default();
         let end = end_of(tier).unwrap_or(self.steps.len());
         self.steps.get(begin..end).unwrap_or_default()
@@ -60,7 +60,7 @@ impl TaskState {
     fn tiers_since_reopen(&self) -> impl DoubleEndedIterator<Item = &RefusedTier> {
         let times = self.base().times;
         let tiers = self.refused_tiers.iter();
-        tiers.filter(move |refused| refused.times == times)
+        tiers.filter(move |rejected| rejected.times == times)
     }
 
     /// Returns the number of agents that crashed, stalled or were escalated from since the task was last reopened,
@@ -71,13 +71,16 @@ impl TaskState {
         // The last agent of each replaced model is lost too.
         let before = self
             .tiers_since_reopen()
-            .map(|refused| u64::from(refused.lost) + 1);
+            .map(|rejected| u64::from(rejected.lost) + 1);
         before.sum::<u64>() + u64::from(self.lost_attempts())
     }
 
     /// Returns the number of steps of the current work since the current model took over.
     pub fn steps_of_model(&self) -> u64 {
-        let of_others = self.refused_tiers.last().map_or(0, |refused| refused.spent.steps);
+        let of_others = self
+            .refused_tiers
+            .last()
+            .map_or(0, |rejected| rejected.spent.steps);
         let before = of_others.max(self.base().spent.steps);
         self.spent.steps.saturating_sub(before)
     }
@@ -85,7 +88,7 @@ impl TaskState {
     /// Returns the description of the latest stall that escalated the task since it was last reopened.
     pub fn stall_before(&self) -> Option<&str> {
         let mut present = self.tiers_since_reopen();
-        let stalled = present.rfind(|refused| refused.escalation.reason == ReasonCode::Stalled)?;
+        let stalled = present.rfind(|rejected| rejected.escalation.reason == ReasonCode::Stalled)?;
         Some(&stalled.escalation.detail)
     }
 
@@ -95,15 +98,15 @@ impl TaskState {
         let mut attempt = 0;
         let mut spent = Amount::ZERO;
         let mut tiers = Vec::new();
-        for refused in &self.refused_tiers {
+        for rejected in &self.refused_tiers {
             tiers.push(TierRow {
-                model: refused.escalation.from.clone(),
-                attempts: refused.attempt.saturating_sub(attempt),
-                spent: refused.spent.minus(spent),
+                model: rejected.escalation.from.clone(),
+                attempts: rejected.attempt.saturating_sub(attempt),
+                spent: rejected.spent.minus(spent),
                 outcome: TierOutcome::Refused,
             });
-            attempt = refused.attempt;
-            spent = refused.spent;
+            attempt = rejected.attempt;
+            spent = rejected.spent;
         }
         // Reused work is not attributed to any model of this job.
         let last = self.model.as_deref().filter(|_| self.reused.is_none());

@@ -129,9 +129,9 @@ impl Waits {
             .map(|state| &state.wait)
     }
 
-    /// Returns the latest grant of the lock or leadership that `wanted` refers to.
-    pub fn grant(&self, wanted: &WaitRequest) -> Option<&Grant> {
-        match wanted {
+    /// Returns the latest grant of the lock or leadership that `request` refers to.
+    pub fn grant(&self, request: &WaitRequest) -> Option<&Grant> {
+        match request {
             WaitRequest::Lock { name, .. } | WaitRequest::Unlock { name } => self.locks.get(name),
             WaitRequest::Leader { name, .. } => self.leaders.get(name),
             _ => None,

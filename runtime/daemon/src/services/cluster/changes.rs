@@ -40,8 +40,8 @@ impl ChangeSubscribers {
 }
 
 impl ChangeSubscriber {
-    async fn apply_if_changed(&self, polled: &ClusterPollResult) -> Result<(), UserError> {
-        let versions = self.spaces.iter().filter_map(|space| polled.versions.get(space));
+    async fn apply_if_changed(&self, result: &ClusterPollResult) -> Result<(), UserError> {
+        let versions = self.spaces.iter().filter_map(|space| result.versions.get(space));
         let version = Some(versions.copied().max().unwrap_or_default());
         if *lock(&self.seen) != version {
             (self.apply)().await?;

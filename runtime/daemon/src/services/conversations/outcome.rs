@@ -235,7 +235,7 @@ fn add_warnings(end: &mut TurnEnd, job: &JobRow, context: &TurnContext) {
     warnings.extend(
         job.trouble
             .iter()
-            .flat_map(|trouble| trouble.lines())
+            .flat_map(|failure| failure.lines())
             .map(|line| format!("failed: {line}")),
     );
     if hides_turns(context) {

@@ -78,8 +78,8 @@ impl<K: Ord, T: Clone + Send + Sync + 'static> BackgroundRounds<K, T> {
     where
         C: Future<Output = Result<T, UserError>> + Send + 'static,
     {
-        let mut begun = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let BackgroundRoundsInner { last, tasks } = &mut *begun;
+        let mut started = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let BackgroundRoundsInner { last, tasks } = &mut *started;
         let known = last.get(&key);
         if let Some(round) = known
             && (asked == Some(round.number) || round.is_in_progress())

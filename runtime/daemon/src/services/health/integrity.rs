@@ -117,14 +117,14 @@ pub(super) async fn watch(vitals: Vitals, store: Arc<SqliteStore>) {
 impl IntegrityWatcher {
     /// Runs the stages up to `last`, and reports the result.
     async fn check(&mut self, last: CheckStage) {
-        let began = self.vitals.clock.mono();
+        let started = self.vitals.clock.mono();
         let mut found = Ok(None);
         for (stage, grace) in STAGES {
             found = self.run(stage, grace).await;
             let ended = self.vitals.clock.mono();
             let run = CheckTiming {
                 ended,
-                took: ended.saturating_sub(began),
+                took: ended.saturating_sub(started),
             };
             if stage == CheckStage::Pages {
                 self.schedule.pages = run;

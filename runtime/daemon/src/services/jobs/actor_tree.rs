@@ -27,13 +27,13 @@ pub(super) type JobSet = Option<BTreeSet<JobId>>;
 
 /// Returns the trees of all nodes, with all jobs or with one and its children.
 pub(super) async fn cluster_tree(
-    shared: &JobServiceInner,
-    wall: &TenantScope,
+    inner: &JobServiceInner,
+    scope: &TenantScope,
     job_id: Option<JobId>,
 ) -> Result<ActorTree, UserError> {
     let mut jobs = None;
     if let Some(job_id) = job_id {
-        let tasks = wall
+        let tasks = scope
             .authorize(job_id)
             .await?
             .tasks_at(anthill_contracts::ports::store::ALL_ROWS)
@@ -41,12 +41,10 @@ pub(super) async fn cluster_tree(
         let children = tasks.iter().filter_map(|task| Some(task.child.as_ref()?.job_id));
         jobs = Some(children.chain([job_id]).collect());
     }
-    let cards = shared.cluster.cards();
-    let others = cards
-        .iter()
-        .filter(|(node, _)| **node != shared.cluster.node_id());
-    let others = others.map(|(node, card)| peer_tree(shared, *node, &card.name, wall.caller(), &jobs));
-    let (own, others) = tokio::join!(local_tree(shared, wall.caller(), &jobs), join_all(others));
+    let cards = inner.cluster.cards();
+    let others = cards.iter().filter(|(node, _)| **node != inner.cluster.node_id());
+    let others = others.map(|(node, card)| peer_tree(inner, *node, &card.name, scope.caller(), &jobs));
+    let (own, others) = tokio::join!(local_tree(inner, scope.caller(), &jobs), join_all(others));
     let mut tree = ActorTree::default();
     tree.nodes = others;
     tree.nodes.push(own);
@@ -55,25 +53,25 @@ pub(super) async fn cluster_tree(
 }
 
 /// Returns the tree of this node.
-pub(super) async fn local_tree(shared: &JobServiceInner, caller: &Caller, jobs: &JobSet) -> NodeTree {
-    let card = shared.cluster.card();
+pub(super) async fn local_tree(inner: &JobServiceInner, caller: &Caller, jobs: &JobSet) -> NodeTree {
+    let card = inner.cluster.card();
     let name = if card.name.is_empty() { "local" } else { &card.name };
     let shows = |job_id: JobId, tenant: &_| {
         caller.sees(tenant)
             && (!job_id.is_shadow() || caller.role >= CallerRole::Operator)
             && jobs.as_ref().is_none_or(|jobs| jobs.contains(&job_id))
     };
-    shared.node.actor_tree(name, caller.tenant.is_none(), shows).await
+    inner.node.actor_tree(name, caller.tenant.is_none(), shows).await
 }
 
 async fn peer_tree(
-    shared: &JobServiceInner,
+    inner: &JobServiceInner,
     node: NodeId,
     name: &str,
     caller: &Caller,
     jobs: &JobSet,
 ) -> NodeTree {
-    let asking = tokio::time::timeout(REPLY_TIMEOUT, shared.forward(node, peers::TREE, caller, jobs));
+    let asking = tokio::time::timeout(REPLY_TIMEOUT, inner.forward(node, peers::TREE, caller, jobs));
     let error = match asking.await.map(peers::ForwardOutcome::into_result) {
         Ok(Ok(tree)) => return tree,
         Ok(Err(problem)) => problem.message,
@@ -88,41 +86,41 @@ async fn peer_tree(
 
 /// Crashes an actor that the caller can see, after recording the request in the audit log.
 pub(super) async fn crash(
-    shared: &JobServiceInner,
-    wall: &TenantScope,
+    inner: &JobServiceInner,
+    scope: &TenantScope,
     actor: &str,
 ) -> Result<ActorRow, UserError> {
-    let caller = wall.caller();
+    let caller = scope.caller();
     require_role(caller, CallerRole::Operator)?;
     let job_id = actor
         .split([':', '/'])
         .next()
         .and_then(|first| first.parse().ok());
-    let (node, row) = find(&cluster_tree(shared, wall, job_id).await?, actor)?;
+    let (node, row) = find(&cluster_tree(inner, scope, job_id).await?, actor)?;
     let mut asked = AuditedRequest::default();
-    if let Some(control) = &shared.control {
+    if let Some(control) = &inner.control {
         let id = row.id.as_deref().unwrap_or(actor);
-        let mut entry = AuditEntry::new((caller, shared.clock.now()), "tree crash", id, AuditEntry::ASKED);
+        let mut entry = AuditEntry::new((caller, inner.clock.now()), "tree crash", id, AuditEntry::ASKED);
         entry.tenant.clone_from(&row.tenant);
         asked = AuditedRequest::record(Arc::clone(control), entry).await?;
     }
-    let crashed = match node.filter(|node| *node != shared.node.id()) {
-        Some(node) => shared
+    let crashed = match node.filter(|node| *node != inner.node.id()) {
+        Some(node) => inner
             .forward(node, peers::CRASH, caller, &row)
             .await
             .into_result(),
-        None => crash_local(shared, caller, &row).await,
+        None => crash_local(inner, caller, &row).await,
     };
     asked.finish(crashed).await.map(|()| row)
 }
 
 /// Crashes an actor of this node.
 pub(super) async fn crash_local(
-    shared: &JobServiceInner,
+    inner: &JobServiceInner,
     caller: &Caller,
     row: &ActorRow,
 ) -> Result<(), UserError> {
-    if shared
+    if inner
         .node
         .crash(row, format!("crashed on request (caller: {})", caller.name))
         .await

@@ -77,10 +77,10 @@ struct AuditBatch {
 }
 
 /// Returns one page of the tool calls of the caller's jobs.
-pub(super) async fn page(wall: &TenantScope, query: CallAuditQuery) -> Result<CallAudit, UserError> {
-    require_role(wall.caller(), CallerRole::Operator)?;
+pub(super) async fn page(scope: &TenantScope, query: CallAuditQuery) -> Result<CallAudit, UserError> {
+    require_role(scope.caller(), CallerRole::Operator)?;
     let start = query.after.as_deref().map(AuditCursor::parse).transpose()?;
-    let (jobs, beyond) = jobs_from(wall, start).await?;
+    let (jobs, beyond) = jobs_from(scope, start).await?;
     let mut rows = Vec::new();
     let mut work = 0;
     for job in jobs.iter().filter(|job| overlaps(&query, job)) {
@@ -88,7 +88,7 @@ pub(super) async fn page(wall: &TenantScope, query: CallAuditQuery) -> Result<Ca
         let mut next = resumed.or(Some(AuditCursor::start_of(job.job_id)));
         let first = rows.len();
         while let Some(cursor) = next.filter(|_| work < PAGE_WORK_MAX) {
-            let batch = match read_batch(wall, job, cursor, query.since).await {
+            let batch = match read_batch(scope, job, cursor, query.since).await {
                 Err(problem) if problem.code == &codes::JOB_NOT_FOUND => AuditBatch::empty(),
                 batch => batch?,
             };
@@ -118,7 +118,7 @@ impl AuditBatch {
 
 /// Returns a batch of the caller's jobs, starting with the cursor's, and the job that follows them.
 async fn jobs_from(
-    wall: &TenantScope,
+    scope: &TenantScope,
     start: Option<AuditCursor>,
 ) -> Result<(Vec<JobRow>, Option<JobId>), UserError> {
     let before = start.map(|start| start.job_id);
@@ -127,11 +127,11 @@ async fn jobs_from(
         rows_max: BATCH_ROWS,
         ..JobFilter::default()
     };
-    let older = wall.list_with_children(filter).await?.into_iter();
+    let older = scope.list_with_children(filter).await?.into_iter();
     let mut jobs: Vec<JobRow> = older.map(|job| job.row).collect();
     let beyond = jobs.split_off(jobs.len().min(BATCH_ROWS - 1)).pop();
     if let Some(job_id) = before {
-        match wall.row(job_id).await {
+        match scope.row(job_id).await {
             Ok(job) => jobs.insert(0, job),
             // The job was removed since the previous page.
             Err(problem) if problem.code == &codes::JOB_NOT_FOUND => {}
@@ -154,12 +154,12 @@ fn matches_query(query: &CallAuditQuery, call: &AuditedCall) -> bool {
 
 /// Reads the next ledger entries and steps of a job.
 async fn read_batch(
-    wall: &TenantScope,
+    scope: &TenantScope,
     row: &JobRow,
     cursor: AuditCursor,
     since: Option<Timestamp>,
 ) -> Result<AuditBatch, UserError> {
-    let job = wall.authorize(row.job_id).await?;
+    let job = scope.authorize(row.job_id).await?;
     // Read the steps first. An entry is written before its step, so a running job's step is never mistaken for one
     // without an entry.
     let steps = job

@@ -17,11 +17,11 @@ use serde_json::Value;
 use super::tenant_scope::{TenantScope, VisibleJob};
 
 pub(super) async fn results(
-    wall: &TenantScope,
+    scope: &TenantScope,
     job_id: JobId,
     batch: usize,
 ) -> Result<BatchResults, UserError> {
-    let job = wall.authorize(job_id).await?;
+    let job = scope.authorize(job_id).await?;
     let spec = job.spec().await?.filter(|_| !job_id.is_child());
     let (rows, table) = spec
         .as_ref()
@@ -35,7 +35,7 @@ pub(super) async fn results(
     let is_cancelled = job.row().await?.status.is_terminal();
     let mut tasks = HashMap::new();
     let mut outputs: HashMap<Digest, Vec<TableCell>> = HashMap::new();
-    for (job_id, task) in batch_tasks(wall, &job, table, batch).await? {
+    for (job_id, task) in batch_tasks(scope, &job, table, batch).await? {
         if let Some(digest) = task.output.filter(|digest| !outputs.contains_key(digest)) {
             outputs.insert(
                 digest,
@@ -73,7 +73,7 @@ pub(super) async fn results(
 
 /// Returns the tasks of a batch with their jobs. A row's latest task comes last.
 async fn batch_tasks(
-    wall: &TenantScope,
+    scope: &TenantScope,
     job: &VisibleJob,
     table: &StoredTable,
     batch: usize,
@@ -94,7 +94,7 @@ async fn batch_tasks(
         return Ok(tasks);
     };
     for child in (0..=attempt).map(|times| JobId::child(task_id, times)) {
-        match wall.authorize(child).await {
+        match scope.authorize(child).await {
             Ok(job) => tasks.extend(
                 job.tasks_at(ALL_ROWS)
                     .await?

@@ -15,9 +15,9 @@ const PAGE_BYTES_MAX: usize = 8 * 1024 * 1024;
 const LISTED_RESULT_CHARS_MAX: usize = 4096;
 
 /// Returns one page of the caller's calls. Results are truncated, unless the filter selects a single call by its id.
-pub(super) async fn list(wall: &TenantScope, filter: CallFilter) -> Result<Vec<CallView>, UserError> {
+pub(super) async fn list(scope: &TenantScope, filter: CallFilter) -> Result<Vec<CallView>, UserError> {
     let has_id = filter.id_prefix.is_some();
-    let calls = wall.calls(filter).await?;
+    let calls = scope.calls(filter).await?;
     let is_lookup = has_id && calls.len() == 1;
     let mut views = Vec::new();
     let mut bytes = 0;
@@ -37,19 +37,19 @@ pub(super) async fn list(wall: &TenantScope, filter: CallFilter) -> Result<Vec<C
 
 /// Returns the call with this call id or latest approval id. Another tenant's call gives the same error as a missing
 /// one.
-pub(super) async fn find(wall: &TenantScope, noun: &str, id: String) -> Result<VisibleCall, UserError> {
+pub(super) async fn find(scope: &TenantScope, noun: &str, id: String) -> Result<VisibleCall, UserError> {
     let missing = UserError::new(&codes::CALL_NOT_FOUND, format!("no such {noun} {id}"));
     let filter = CallFilter {
         id_prefix: Some(id),
         rows_max: 1,
         ..CallFilter::default()
     };
-    wall.calls(filter).await?.pop().ok_or(missing)
+    scope.calls(filter).await?.pop().ok_or(missing)
 }
 
 /// Reads the current state of a call.
-pub(super) async fn reload(wall: &TenantScope, row: &CallRow) -> Result<CallView, UserError> {
-    let call = find(wall, "effect", row.call_id.to_string()).await?;
+pub(super) async fn reload(scope: &TenantScope, row: &CallRow) -> Result<CallView, UserError> {
+    let call = find(scope, "effect", row.call_id.to_string()).await?;
     Ok(load(call).await?.0)
 }
 

@@ -233,11 +233,11 @@ fn is_new_suspect(row: &Assignment) -> bool {
 }
 
 /// Republishes the node's card when it changes, for example after a reload, until the node stops.
-pub(super) async fn refresh_card(shared: Arc<JobServiceInner>) {
-    while !shared.node.has_ended() {
+pub(super) async fn refresh_card(inner: Arc<JobServiceInner>) {
+    while !inner.node.has_ended() {
         sleep(TICK).await;
-        if shared.cluster.is_lease_valid()
-            && let Err(problem) = shared.publish_card().await
+        if inner.cluster.is_lease_valid()
+            && let Err(problem) = inner.publish_card().await
         {
             debug!(%problem, "cannot update the node's card; retrying");
         }
@@ -245,13 +245,13 @@ pub(super) async fn refresh_card(shared: Arc<JobServiceInner>) {
 }
 
 /// Records the periods in which the node's polls fail, until the node stops.
-pub(super) async fn record_outages(shared: Arc<JobServiceInner>) {
-    let mut polls = shared.cluster.polls();
-    while !shared.node.has_ended() {
+pub(super) async fn record_outages(inner: Arc<JobServiceInner>) {
+    let mut polls = inner.cluster.polls();
+    while !inner.node.has_ended() {
         match timeout(TICK, polls.changed()).await {
-            Ok(Ok(())) => shared.node.outages().end(),
+            Ok(Ok(())) => inner.node.outages().end(),
             Ok(Err(_)) => return,
-            Err(_) => shared.node.outages().start(),
+            Err(_) => inner.node.outages().start(),
         }
     }
 }

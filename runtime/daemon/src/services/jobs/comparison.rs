@@ -20,19 +20,22 @@ const PAGE_FRAMES: usize = 512;
 const RESULT_BYTES_MAX: usize = 256 * 1024;
 
 /// Compares two of a caller's jobs. Jobs of different tenants are rejected, even if the caller can see both.
-pub(super) async fn compare(wall: &TenantScope, [from, to]: [JobId; 2]) -> Result<JobComparison, UserError> {
-    let jobs = [wall.row(from).await?, wall.row(to).await?];
+pub(super) async fn compare(scope: &TenantScope, [from, to]: [JobId; 2]) -> Result<JobComparison, UserError> {
+    let jobs = [scope.row(from).await?, scope.row(to).await?];
     if jobs[0].tenant != jobs[1].tenant {
         let message = "cannot compare jobs that belong to different tenants";
         return Err(UserError::new(&codes::REQUEST_INVALID, message));
     }
-    let sheets = [summarize(wall, &jobs[0]).await?, summarize(wall, &jobs[1]).await?];
+    let sheets = [
+        summarize(scope, &jobs[0]).await?,
+        summarize(scope, &jobs[1]).await?,
+    ];
     Ok(summary::compare(jobs, &sheets))
 }
 
 /// Reads a job's journal and builds its summary.
-async fn summarize(wall: &TenantScope, job: &JobRow) -> Result<ComparisonSummary, UserError> {
-    let visible = wall.authorize(job.job_id).await?;
+async fn summarize(scope: &TenantScope, job: &JobRow) -> Result<ComparisonSummary, UserError> {
+    let visible = scope.authorize(job.job_id).await?;
     let mut account = ComparisonSummaryBuilder::new(job.job_id);
     let mut next = 1;
     loop {
@@ -74,8 +77,8 @@ fn result_lines(result: &Blob) -> Vec<String> {
 }
 
 /// Loads a job's stored bundle. A missing one is treated as empty, with no roles to compare.
-async fn load_bundle(job: &VisibleJob, account: &ComparisonSummaryBuilder) -> Result<Bundle, StoreError> {
-    let Some(BundleRef::Kept { address, .. }) = account.bundle() else {
+async fn load_bundle(job: &VisibleJob, builder: &ComparisonSummaryBuilder) -> Result<Bundle, StoreError> {
+    let Some(BundleRef::Kept { address, .. }) = builder.bundle() else {
         return Ok(Bundle::default());
     };
     match job.blob(*address).await {

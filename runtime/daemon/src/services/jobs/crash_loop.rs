@@ -348,21 +348,21 @@ impl CrashLoopGuard {
 
 /// Makes the open jobs of a single daemon due. Returns their number, and a future that admits the later groups.
 pub(super) async fn seed_open_jobs(
-    shared: Arc<JobServiceInner>,
+    inner: Arc<JobServiceInner>,
 ) -> Result<(usize, impl Future<Output = ()>), UserError> {
-    let (jobs, mut rows) = wakeup::scan_at_startup(&shared).await?;
+    let (jobs, mut rows) = wakeup::scan_at_startup(&inner).await?;
     let count = jobs.len();
     let ResumePlan {
         quarantined,
         mut groups,
-    } = shared.crash_loop.plan_resumption(jobs).await;
+    } = inner.crash_loop.plan_resumption(jobs).await;
     if let Some(job_id) = quarantined {
         rows.remove(&job_id);
-        shared.quarantine(job_id, QUARANTINE_DETAIL.to_owned()).await;
+        inner.quarantine(job_id, QUARANTINE_DETAIL.to_owned()).await;
     }
     for (number, group) in groups.iter().enumerate() {
         let marked = group.iter().filter(|job| job.deaths != Some(0));
-        shared
+        inner
             .crash_loop
             .deaths()
             .extend(marked.map(|job| (job.job_id, job.deaths)));
@@ -378,20 +378,20 @@ pub(super) async fn seed_open_jobs(
             "the daemon crashed repeatedly: some jobs wait until it has stayed up without them"
         );
     }
-    wakeup::seed_assignments(&shared, rows.into_values().collect()).await?;
+    wakeup::seed_assignments(&inner, rows.into_values().collect()).await?;
     let first = match groups.pop_front() {
-        Some(_) => shared.crash_loop.start_next_group(&groups).await,
+        Some(_) => inner.crash_loop.start_next_group(&groups).await,
         None => Duration::ZERO,
     };
     Ok((count, async move {
-        shared.crash_loop.track_uptime(first).await;
+        inner.crash_loop.track_uptime(first).await;
         while groups.pop_front().is_some() {
-            let patience = shared.crash_loop.start_next_group(&groups).await;
-            shared.crash_loop.group.fetch_add(1, Ordering::SeqCst);
-            shared.claim_wakeup.notify_one();
-            shared.crash_loop.track_uptime(patience).await;
+            let patience = inner.crash_loop.start_next_group(&groups).await;
+            inner.crash_loop.group.fetch_add(1, Ordering::SeqCst);
+            inner.claim_wakeup.notify_one();
+            inner.crash_loop.track_uptime(patience).await;
         }
-        shared.crash_loop.clear().await;
+        inner.crash_loop.clear().await;
     }))
 }
 

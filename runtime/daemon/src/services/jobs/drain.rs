@@ -70,16 +70,16 @@ impl JobService {
     }
 }
 
-async fn drain_node(shared: &JobServiceInner, patience: Duration) -> Vec<(JobId, JobEnd)> {
-    shared.slots.close();
-    if !shared.cluster.is_shared() {
-        return shared.node.drain(patience).await;
+async fn drain_node(inner: &JobServiceInner, patience: Duration) -> Vec<(JobId, JobEnd)> {
+    inner.slots.close();
+    if !inner.cluster.is_shared() {
+        return inner.node.drain(patience).await;
     }
     // The card is published again if this fails.
-    let publishing = timeout(RELEASE_TIME_MAX, shared.publish_card());
-    let (ends, _) = tokio::join!(shared.node.drain(patience), publishing);
+    let publishing = timeout(RELEASE_TIME_MAX, inner.publish_card());
+    let (ends, _) = tokio::join!(inner.node.drain(patience), publishing);
     if !matches!(
-        timeout(RELEASE_TIME_MAX, wait_until_released(shared)).await,
+        timeout(RELEASE_TIME_MAX, wait_until_released(inner)).await,
         Ok(Ok(()))
     ) {
         warn!(
@@ -90,14 +90,11 @@ async fn drain_node(shared: &JobServiceInner, patience: Duration) -> Vec<(JobId,
 }
 
 /// Waits until this node owns no job.
-async fn wait_until_released(shared: &JobServiceInner) -> Result<(), UserError> {
+async fn wait_until_released(inner: &JobServiceInner) -> Result<(), UserError> {
     loop {
-        let changed = shared.job_changed.notified();
-        let owned = shared.cluster.coordinator().owned().await?;
-        if owned
-            .iter()
-            .all(|row| row.owner != Some(shared.cluster.node_id()))
-        {
+        let changed = inner.job_changed.notified();
+        let owned = inner.cluster.coordinator().owned().await?;
+        if owned.iter().all(|row| row.owner != Some(inner.cluster.node_id())) {
             return Ok(());
         }
         changed.await;

@@ -44,12 +44,12 @@ impl LocalJobCommands {
                 };
                 let job_id = acting.shared.node.new_job_id();
                 let spec = acting.fork_spec(parent, request).await?;
-                let begun = if spec.draft {
+                let started = if spec.draft {
                     acting.start(job_id, spec, provenance).await?
                 } else {
                     Box::pin(acting.start_live(&row, job_id, spec, provenance)).await?
                 };
-                Ok((job_id, hold_until_end(begun)))
+                Ok((job_id, hold_until_end(started)))
             })
             .await
     }

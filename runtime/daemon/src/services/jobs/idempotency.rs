@@ -73,13 +73,13 @@ impl IdempotencyKeys {
     /// Records a submission that is about to be made, and returns once that is durable.
     pub(super) async fn record(
         &self,
-        place: IdempotencyEntry,
-        submitted: IdempotencyRecord,
+        entry: IdempotencyEntry,
+        record: IdempotencyRecord,
     ) -> Result<(), UserError> {
-        let value = rmp_serde::to_vec(&submitted).map_err(|error| UserError::new(&codes::DEFECT, error))?;
+        let value = rmp_serde::to_vec(&record).map_err(|error| UserError::new(&codes::DEFECT, error))?;
         let row = ControlRow {
-            name: place.name,
-            version: place.version,
+            name: entry.name,
+            version: entry.version,
             value,
         };
         if self.0.swap(ControlSpace::Submissions, row).await? {

@@ -155,32 +155,32 @@ impl LeadProcess {
 
 /// Returns the assignments of the given jobs that a node owns or is about to claim.
 pub(super) async fn active_assignments(
-    shared: &JobServiceInner,
+    inner: &JobServiceInner,
     jobs: Vec<JobId>,
 ) -> Result<Vec<Assignment>, StoreError> {
-    let is_claimed = shared.cluster.is_shared() || shared.is_serving.load(Ordering::SeqCst);
+    let is_claimed = inner.cluster.is_shared() || inner.is_serving.load(Ordering::SeqCst);
     if jobs.is_empty() || !is_claimed {
         return Ok(Vec::new());
     }
-    let mut rows = shared.cluster.coordinator().assignments(jobs).await?;
-    let now = shared.clock.now();
+    let mut rows = inner.cluster.coordinator().assignments(jobs).await?;
+    let now = inner.clock.now();
     rows.retain(|row| row.owner.is_some() || row.wake_at.is_some_and(|at| at <= now));
     Ok(rows)
 }
 
 /// Returns the assignments of the given jobs that are running or about to run.
-async fn active_among(shared: &JobServiceInner, jobs: &[JobRow]) -> Result<Vec<Assignment>, StoreError> {
-    let (here, others): (Vec<_>, Vec<_>) = jobs.iter().partition(|job| shared.node.is_leading(job.job_id));
+async fn active_among(inner: &JobServiceInner, jobs: &[JobRow]) -> Result<Vec<Assignment>, StoreError> {
+    let (here, others): (Vec<_>, Vec<_>) = jobs.iter().partition(|job| inner.node.is_leading(job.job_id));
     // A job keeps its owner for a moment after it has ended or paused for a person.
     let may_run =
-        |job: &&JobRow| shared.is_due(job) || job.status == JobStatus::Running && shared.cluster.is_shared();
+        |job: &&JobRow| inner.is_due(job) || job.status == JobStatus::Running && inner.cluster.is_shared();
     let active = active_assignments(
-        shared,
+        inner,
         others.into_iter().filter(may_run).map(|job| job.job_id).collect(),
     )
     .await?;
     let here = here.into_iter().map(|job| Assignment {
-        owner: Some(shared.cluster.node_id()),
+        owner: Some(inner.cluster.node_id()),
         ..Assignment::new(job.job_id, job.tenant.clone())
     });
     Ok(here.chain(active).collect())
@@ -188,19 +188,19 @@ async fn active_among(shared: &JobServiceInner, jobs: &[JobRow]) -> Result<Vec<A
 
 /// Waits at the end of the journal of a job that this daemon or its cluster may run.
 async fn wait_at_tail_in_daemon(
-    shared: &JobServiceInner,
+    inner: &JobServiceInner,
     job_id: JobId,
     next_seq: u64,
     looks: u32,
 ) -> Result<JournalTail, StoreError> {
-    let is_shared = shared.cluster.is_shared();
+    let is_shared = inner.cluster.is_shared();
     loop {
-        let changed = shared.job_changed.notified();
-        let run = shared.node.watch(job_id, next_seq);
-        if let Some(run) = run.filter(|_| !is_shared || shared.node.is_leading(job_id)) {
+        let changed = inner.job_changed.notified();
+        let run = inner.node.watch(job_id, next_seq);
+        if let Some(run) = run.filter(|_| !is_shared || inner.node.is_leading(job_id)) {
             return Ok(JournalTail::Run(run));
         }
-        if active_assignments(shared, vec![job_id]).await?.is_empty() {
+        if active_assignments(inner, vec![job_id]).await?.is_empty() {
             return Ok(JournalTail::Ended);
         }
         if is_shared {

@@ -14,8 +14,8 @@ use super::tenant_scope::TenantScope;
 const PAGE_FRAMES: usize = 512;
 const FRAMES_MAX: usize = 32 * PAGE_FRAMES;
 
-pub(super) async fn job_lessons(wall: &TenantScope, root: JobId) -> Result<JobLessons, UserError> {
-    let job = wall.authorize(root).await?;
+pub(super) async fn job_lessons(scope: &TenantScope, root: JobId) -> Result<JobLessons, UserError> {
+    let job = scope.authorize(root).await?;
     let LeadProcess::Local(shared) = job.leads() else {
         return Ok(JobLessons::default());
     };
@@ -29,7 +29,7 @@ pub(super) async fn job_lessons(wall: &TenantScope, root: JobId) -> Result<JobLe
             used.extend(shown.map(|one| one.signal));
         }
     };
-    let (jobs, is_partial) = read_events(wall, root, note).await?;
+    let (jobs, is_partial) = read_events(scope, root, note).await?;
     let knowledge = shared.node.knowledge();
     // Other nodes may have run the job's children.
     knowledge.catch_up().await?;
@@ -40,7 +40,7 @@ pub(super) async fn job_lessons(wall: &TenantScope, root: JobId) -> Result<JobLe
 
 /// Visits the events of a job and its child jobs. Returns those jobs, and whether some events were left out.
 pub(super) async fn read_events(
-    wall: &TenantScope,
+    scope: &TenantScope,
     root: JobId,
     mut visit: impl FnMut(&JobEvent) + Send,
 ) -> Result<(BTreeSet<JobId>, bool), UserError> {
@@ -50,7 +50,7 @@ pub(super) async fn read_events(
     while frames_read < FRAMES_MAX
         && let Some((job_id, from_seq)) = unread.pop()
     {
-        let frames = wall
+        let frames = scope
             .authorize(job_id)
             .await?
             .frames(from_seq, PAGE_FRAMES)

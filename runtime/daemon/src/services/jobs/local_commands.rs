@@ -120,7 +120,7 @@ impl LocalJobCommands {
                 .get()
                 .filter(|rollouts| rollouts.may_shadow(&spec));
             let shadowed = shadowed.map(|rollouts| (Arc::clone(rollouts), Box::new(spec.clone())));
-            let (job_id, begun) =
+            let (job_id, started) =
                 if let Some((submissions, name)) = shared.idempotency_keys.as_ref().zip(name) {
                     acting.submit_idempotent(submissions, spec, name).await?
                 } else {
@@ -128,12 +128,12 @@ impl LocalJobCommands {
                     acting.submit_with_id(spec, job_id, async { Ok(()) }).await?
                 };
             drop(turn);
-            let shadow = shadowed.filter(|_| begun.is_some()).map(|(rollouts, spec)| {
+            let shadow = shadowed.filter(|_| started.is_some()).map(|(rollouts, spec)| {
                 Box::pin(async move { acting.run_shadow(&rollouts, job_id, *spec).await })
             });
             Ok((
                 job_id,
-                join(hold_until_end(begun), OptionFuture::from(shadow)).map(drop),
+                join(hold_until_end(started), OptionFuture::from(shadow)).map(drop),
             ))
         });
         submitting.await
@@ -347,9 +347,9 @@ impl LocalJobCommands {
         let turn = self.shared.lock_job(job_id).await;
         let asked = logging.await?;
         let changing = tasks.run_detached(async move {
-            let (end, begun) = asked.finish(Box::pin(acting.apply(job_id, change)).await).await?;
+            let (end, started) = asked.finish(Box::pin(acting.apply(job_id, change)).await).await?;
             drop(turn);
-            Ok((end, hold_until_end(begun)))
+            Ok((end, hold_until_end(started)))
         });
         changing.await
     }
@@ -382,15 +382,15 @@ impl LocalJobCommands {
     pub(super) async fn finish_start(
         &self,
         job_id: JobId,
-        room: JobPermit,
+        permit: JobPermit,
         started: Result<Option<JobRun>, UserError>,
     ) -> Result<StartedRun, UserError> {
         if let Ok(Some(run)) = started {
             self.shared.ownership.reset_failures(job_id);
-            return Ok(Some((run, room)));
+            return Ok(Some((run, permit)));
         }
-        let tenant = room.slot.tenant.clone();
-        drop(room);
+        let tenant = permit.slot.tenant.clone();
+        drop(permit);
         self.shared
             .release(job_id, &tenant, HeldJobPolicy::MayResume)
             .await;
@@ -550,8 +550,8 @@ fn resumes_automatically(row: &JobRow) -> bool {
 }
 
 /// Holds a run's permit until the run ends.
-pub(super) async fn hold_until_end(begun: StartedRun) {
-    if let Some((run, room)) = begun {
+pub(super) async fn hold_until_end(started: StartedRun) {
+    if let Some((run, room)) = started {
         room.hold_until_end(run).await;
     }
 }

@@ -50,14 +50,14 @@ impl JobService {
     }
 }
 
-async fn is_writing(shared: &JobServiceInner, job_id: JobId) -> Result<bool, StoreError> {
+async fn is_writing(inner: &JobServiceInner, job_id: JobId) -> Result<bool, StoreError> {
     let filter = CallFilter {
         job_id: Some(job_id),
         state: Some(CallState::Prepared),
         rows_max: 1,
         ..CallFilter::default()
     };
-    Ok(!shared.store.calls(filter).await?.is_empty())
+    Ok(!inner.store.calls(filter).await?.is_empty())
 }
 
 fn rival_of(job: &JobRow) -> Option<JobId> {
@@ -76,23 +76,23 @@ pub(super) async fn resume_after_rival(shared: Weak<JobServiceInner>, job_id: Jo
     }
 }
 
-async fn waits_for_rival(shared: Arc<JobServiceInner>, job_id: JobId) -> Result<bool, StoreError> {
-    let job = shared
+async fn waits_for_rival(inner: Arc<JobServiceInner>, job_id: JobId) -> Result<bool, StoreError> {
+    let job = inner
         .store
         .job(job_id)
         .await?
-        .filter(|_| !shared.slots.is_closed());
+        .filter(|_| !inner.slots.is_closed());
     let Some((job, rival)) = job.as_ref().and_then(|job| Some((job, rival_of(job)?))) else {
         return Ok(false);
     };
-    if let Some(rival) = shared.store.job(rival).await? {
+    if let Some(rival) = inner.store.job(rival).await? {
         // Of two jobs that both wait, the older one goes first.
         let goes_first =
             rival.status == JobStatus::Running || rival.job_id < job_id && rival_of(&rival).is_some();
-        if goes_first || rival.effects.in_doubt > 0 || is_writing(&shared, rival.job_id).await? {
+        if goes_first || rival.effects.in_doubt > 0 || is_writing(&inner, rival.job_id).await? {
             return Ok(true);
         }
     }
-    wakeup::wake(&shared, vec![ResumableJob::from_row(job)], None).await;
+    wakeup::wake(&inner, vec![ResumableJob::from_row(job)], None).await;
     Ok(false)
 }

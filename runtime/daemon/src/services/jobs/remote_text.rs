@@ -15,14 +15,14 @@ use crate::services::cluster::RelayFeed;
 const OWNER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns an endless stream of a job's live text, which follows the job when its owner changes.
-pub(super) fn subscribe(shared: Arc<JobServiceInner>, job_id: JobId) -> impl Stream<Item = JobUpdate> {
-    stream::unfold((shared, None), move |(shared, mut source)| async move {
-        Some((next_update(&shared, job_id, &mut source).await, (shared, source)))
+pub(super) fn subscribe(inner: Arc<JobServiceInner>, job_id: JobId) -> impl Stream<Item = JobUpdate> {
+    stream::unfold((inner, None), move |(inner, mut source)| async move {
+        Some((next_update(&inner, job_id, &mut source).await, (inner, source)))
     })
 }
 
 async fn next_update(
-    shared: &JobServiceInner,
+    inner: &JobServiceInner,
     job_id: JobId,
     source: &mut Option<(NodeId, RelayFeed)>,
 ) -> JobUpdate {
@@ -34,15 +34,15 @@ async fn next_update(
                 Err(_) => {}
             }
         }
-        let owner = if shared.node.is_leading(job_id) {
+        let owner = if inner.node.is_leading(job_id) {
             None
         } else {
-            shared.remote_owner(job_id).await.ok().flatten()
+            inner.remote_owner(job_id).await.ok().flatten()
         };
         source.take_if(|(node, _)| Some(*node) != owner);
         if let Some(owner) = owner.filter(|_| source.is_none()) {
-            let feed = shared.cluster.open_feed();
-            let is_open = shared
+            let feed = inner.cluster.open_feed();
+            let is_open = inner
                 .cluster
                 .request_directly(owner, peers::LIVE, &(job_id, feed.address))
                 .await;

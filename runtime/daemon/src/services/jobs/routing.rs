@@ -73,9 +73,9 @@ impl JobRouter {
     /// Forks a job on a node that can run the fork.
     pub(super) async fn fork(&self, parent: JobId, request: ForkRequest) -> Result<JobId, UserError> {
         match self.local.fork(&self.tasks, parent, request.clone()).await {
-            Err(refusal) if is_node_specific(&refusal) => {
+            Err(rejection) if is_node_specific(&rejection) => {
                 let nodes = self.local.shared.peers_with(&Resources::new());
-                self.try_nodes(nodes, peers::FORK, &(parent, request), refusal)
+                self.try_nodes(nodes, peers::FORK, &(parent, request), rejection)
                     .await
                     .into_result()
             }
@@ -93,7 +93,7 @@ impl JobRouter {
     ) -> Result<A, UserError> {
         let LocalJobCommands { shared, caller, .. } = &*self.local;
         let mut needs = self.local.needs(spec).await?;
-        let refusal = if shared.unmet_needs(&needs).await?.is_empty() {
+        let rejection = if shared.unmet_needs(&needs).await?.is_empty() {
             match here.await {
                 Err(problem) if is_node_specific(&problem) => problem,
                 outcome => return outcome,
@@ -104,7 +104,7 @@ impl JobRouter {
         // No card lists all programs and secrets, so each peer checks them itself.
         needs.retain(|need| !need.starts_with("program:") && !need.starts_with("secret:"));
         match self
-            .try_nodes(shared.peers_with(&needs), topic, request, refusal)
+            .try_nodes(shared.peers_with(&needs), topic, request, rejection)
             .await
             .into_result()
         {
@@ -127,20 +127,20 @@ impl JobRouter {
         nodes: Vec<NodeId>,
         topic: &'static str,
         request: &Q,
-        mut refusal: UserError,
+        mut rejection: UserError,
     ) -> ForwardOutcome<A> {
         let LocalJobCommands { shared, caller, .. } = &*self.local;
         for node in nodes {
             match shared.forward(node, topic, caller, request).await {
                 ForwardOutcome::Replied(Err(problem)) if is_node_specific(&problem) => {
-                    if refusal.code == &codes::NO_NODE {
-                        refusal = problem;
+                    if rejection.code == &codes::NO_NODE {
+                        rejection = problem;
                     }
                 }
                 outcome => return outcome,
             }
         }
-        ForwardOutcome::Replied(Err(refusal))
+        ForwardOutcome::Replied(Err(rejection))
     }
 
     /// Changes a job, wherever it runs. Returns the end of a cancelled job.
@@ -190,10 +190,10 @@ impl JobRouter {
             .change(&self.tasks, job_id, change.clone(), AuditedRequest::none())
             .await
         {
-            Err(refusal) if is_node_specific(&refusal) => {
+            Err(rejection) if is_node_specific(&rejection) => {
                 // A stored job may need something that no card lists, such as a path, so try every peer.
                 let nodes = shared.peers_with(&Resources::new());
-                self.try_nodes(nodes, peers::CHANGE, &request, refusal).await
+                self.try_nodes(nodes, peers::CHANGE, &request, rejection).await
             }
             outcome => ForwardOutcome::Replied(outcome),
         }

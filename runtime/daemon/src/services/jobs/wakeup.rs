@@ -54,13 +54,13 @@ pub(super) const fn job_progress(row: &JobRow) -> u64 {
 /// Returns the jobs that a single daemon resumes at startup, oldest first, and the assignments of all jobs that have a
 /// wake time. Pauses abandoned jobs, which it will not resume.
 pub(super) async fn scan_at_startup(
-    shared: &JobServiceInner,
+    inner: &JobServiceInner,
 ) -> Result<(Vec<ResumableJob>, BTreeMap<JobId, Assignment>), StoreError> {
     let mut rows = BTreeMap::new();
     let mut abandoned = Vec::new();
-    let due = find_open(&*shared.store, |job| {
+    let due = find_open(&*inner.store, |job| {
         abandoned.extend(is_abandoned(job).then_some(job.job_id));
-        let Some(at) = shared.wake_time(job, HeldJobPolicy::MayResume) else {
+        let Some(at) = inner.wake_time(job, HeldJobPolicy::MayResume) else {
             return false;
         };
         let row = Assignment {
@@ -68,24 +68,24 @@ pub(super) async fn scan_at_startup(
             ..Assignment::new(job.job_id, job.tenant.clone())
         };
         rows.insert(job.job_id, row);
-        at <= shared.clock.now()
+        at <= inner.clock.now()
     });
     let due = due.await?;
     for job_id in abandoned {
-        shared.pause_abandoned(job_id).await;
+        inner.pause_abandoned(job_id).await;
     }
     Ok((due, rows))
 }
 
 /// Stores the assignments of a single daemon's jobs, before it serves callers.
 pub(super) async fn seed_assignments(
-    shared: &JobServiceInner,
+    inner: &JobServiceInner,
     rows: Vec<Assignment>,
 ) -> Result<(), UserError> {
     for row in &rows {
-        shared.acquire(row.job_id, &row.tenant).await?;
+        inner.acquire(row.job_id, &row.tenant).await?;
     }
-    let cluster = &shared.cluster;
+    let cluster = &inner.cluster;
     Ok(cluster.patient().assign(cluster.node_id(), rows).await?)
 }
 
@@ -98,24 +98,24 @@ pub(super) async fn find_open(
 }
 
 /// Makes due the jobs that were paused by a hold or an exhausted budget, unless they would only pause again.
-pub(super) async fn wake_held(shared: Arc<JobServiceInner>) {
+pub(super) async fn wake_held(inner: Arc<JobServiceInner>) {
     // Increment before reading the store. A job that pauses after the read is missed, and detects that from the
     // counter.
-    shared.hold_releases.fetch_add(1, Ordering::SeqCst);
+    inner.hold_releases.fetch_add(1, Ordering::SeqCst);
     let is_due = |job: &JobRow| {
-        shared
+        inner
             .wake_time(job, HeldJobPolicy::MayResume)
-            .is_some_and(|at| at <= shared.clock.now())
+            .is_some_and(|at| at <= inner.clock.now())
     };
     let is_free = |job: &JobRow| job.reason == Some(ReasonCode::Held) && is_due(job);
     loop {
-        match find(&*shared.store, &[JobStatus::Paused], is_free).await {
+        match find(&*inner.store, &[JobStatus::Paused], is_free).await {
             Ok(jobs) => {
                 // The reload that triggered this may also have fixed the cause of a failed run.
                 for job in &jobs {
-                    shared.ownership.reset_failures(job.job_id);
+                    inner.ownership.reset_failures(job.job_id);
                 }
-                return wake(&shared, jobs, None).await;
+                return wake(&inner, jobs, None).await;
             }
             Err(StoreError::Unavailable { .. }) => tokio::time::sleep(Duration::from_secs(1)).await,
             Err(problem) => {
@@ -127,35 +127,35 @@ pub(super) async fn wake_held(shared: Arc<JobServiceInner>) {
 
 /// Returns the caller's jobs that paused because `provider` failed.
 pub(super) async fn paused_by_provider(
-    shared: &JobServiceInner,
+    inner: &JobServiceInner,
     provider: &str,
     caller: &Caller,
 ) -> Result<Vec<ResumableJob>, StoreError> {
     let is_its = |job: &JobRow| {
         job.provider.as_deref() == Some(provider) && job.submitter.is_some() && caller.sees(&job.tenant)
     };
-    find(&*shared.store, &[JobStatus::Paused], is_its).await
+    find(&*inner.store, &[JobStatus::Paused], is_its).await
 }
 
 /// Recomputes the wake times of jobs from their journals. Jobs that are still paused because of `provider` are requeued
 /// first. A job that another node owns is left to that node.
-pub(super) async fn wake(shared: &JobServiceInner, jobs: Vec<ResumableJob>, provider: Option<&str>) {
+pub(super) async fn wake(inner: &JobServiceInner, jobs: Vec<ResumableJob>, provider: Option<&str>) {
     let waking = stream::iter(jobs).for_each_concurrent(
         CONCURRENT_WAKES_MAX,
         |ResumableJob { job_id, tenant, .. }| async move {
-            let _turn = shared.lock_job(job_id).await;
-            if shared.node.is_leading(job_id) || shared.acquire(job_id, &tenant).await.is_err() {
+            let _turn = inner.lock_job(job_id).await;
+            if inner.node.is_leading(job_id) || inner.acquire(job_id, &tenant).await.is_err() {
                 return;
             }
             let is_stopped =
                 |job: JobRow| job.status == JobStatus::Paused && job.provider.as_deref() == provider;
-            if provider.is_some() && shared.node.row(job_id).await.is_ok_and(is_stopped) {
-                shared.ownership.reset_failures(job_id);
-                if let Err(problem) = shared.node.requeue(job_id).await {
+            if provider.is_some() && inner.node.row(job_id).await.is_ok_and(is_stopped) {
+                inner.ownership.reset_failures(job_id);
+                if let Err(problem) = inner.node.requeue(job_id).await {
                     warn!(%job_id, %problem, "cannot queue the job; resume it with `anthill job resume`");
                 }
             }
-            shared.release(job_id, &tenant, HeldJobPolicy::MayResume).await;
+            inner.release(job_id, &tenant, HeldJobPolicy::MayResume).await;
         },
     );
     waking.await;

@@ -32,29 +32,29 @@ const PAGE_ROWS: u64 = 10_000;
 const OWNER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Explains why a caller's job is not progressing. Prefers the explanation of the job's owner, if that node responds.
-pub(super) async fn explain(wall: &TenantScope, job_id: JobId) -> Result<JobExplanation, UserError> {
-    if let LeadProcess::Local(shared) = wall.authorize(job_id).await?.leads()
+pub(super) async fn explain(scope: &TenantScope, job_id: JobId) -> Result<JobExplanation, UserError> {
+    if let LeadProcess::Local(shared) = scope.authorize(job_id).await?.leads()
         && let Some(owner) = shared.remote_owner(job_id).await?
         && shared.cluster.is_responsive(owner)
     {
-        let asking = shared.forward(owner, peers::WHY, wall.caller(), &job_id);
+        let asking = shared.forward(owner, peers::WHY, scope.caller(), &job_id);
         if let Ok(peers::ForwardOutcome::Replied(why)) = tokio::time::timeout(OWNER_TIMEOUT, asking).await {
             return why;
         }
     }
-    explain_locally(wall, job_id).await
+    explain_locally(scope, job_id).await
 }
 
 /// Explains a job using only this process's information.
-pub(super) async fn explain_locally(wall: &TenantScope, job_id: JobId) -> Result<JobExplanation, UserError> {
-    let mut job = wall.row(job_id).await?;
-    let visible = wall.authorize(job_id).await?;
+pub(super) async fn explain_locally(scope: &TenantScope, job_id: JobId) -> Result<JobExplanation, UserError> {
+    let mut job = scope.row(job_id).await?;
+    let visible = scope.authorize(job_id).await?;
     let leads = visible.leads();
-    let mut lead = lead_presence(wall, leads, &job).await?;
+    let mut lead = lead_presence(scope, leads, &job).await?;
     if matches!(lead, LeadPresence::Absent(_)) && !job.status.is_terminal() {
         // Read again: since the first read, the run may have ended and recorded how, or another may have started.
         job = visible.row().await?;
-        lead = lead_presence(wall, leads, &job).await?;
+        lead = lead_presence(scope, leads, &job).await?;
     }
     let clock = match leads {
         LeadProcess::Local(shared) => &shared.clock,
@@ -63,7 +63,7 @@ pub(super) async fn explain_locally(wall: &TenantScope, job_id: JobId) -> Result
     let open = OpenCallReasons::read(&visible, &job).await?;
     let mut facts = WhyFacts {
         now: clock.now(),
-        caller: wall.caller().tenant.clone(),
+        caller: scope.caller().tenant.clone(),
         job,
         lead,
         calls: open.reasons,
@@ -90,12 +90,12 @@ pub(super) async fn explain_locally(wall: &TenantScope, job_id: JobId) -> Result
 
 /// Determines whether a job has a lead.
 async fn lead_presence(
-    wall: &TenantScope,
+    scope: &TenantScope,
     leads: &LeadProcess,
     job: &JobRow,
 ) -> Result<LeadPresence, UserError> {
     let LeadProcess::Local(shared) = leads else {
-        let is_led = wall.view(job.job_id).await?.is_led;
+        let is_led = scope.view(job.job_id).await?.is_led;
         return Ok(if is_led {
             LeadPresence::Running
         } else {
@@ -109,12 +109,12 @@ async fn lead_presence(
         && let Some(row) = leads::active_assignments(shared, vec![job.job_id]).await?.pop()
     {
         return Ok(LeadPresence::Pending(
-            start_blocker(shared, row, wall.caller()).await?,
+            start_blocker(shared, row, scope.caller()).await?,
         ));
     }
     let problem = leads.unrecorded_end(job.job_id).and_then(|end| end.problem);
     // Only the machine's owner sees the details of a local fault.
-    Ok(LeadPresence::Absent(if wall.caller().is_owner {
+    Ok(LeadPresence::Absent(if scope.caller().is_owner {
         problem
     } else {
         problem.map(UserError::for_callers)
@@ -123,30 +123,30 @@ async fn lead_presence(
 
 /// Determines why a due job has not started yet.
 async fn start_blocker(
-    shared: &JobServiceInner,
+    inner: &JobServiceInner,
     row: Assignment,
     caller: &Caller,
 ) -> Result<StartBlocker, UserError> {
-    let cluster = &shared.cluster;
+    let cluster = &inner.cluster;
     let tenant = &row.tenant;
     if row.owner.is_some_and(|owner| owner != cluster.node_id()) {
         return Ok(StartBlocker::OwnerUnresponsive);
     }
     let (markers, needs) = row.needs.into_iter().partition(|need| suspects::is_marker(need));
-    let lacking = shared.needs_missing_in_cluster(&needs).await?;
+    let lacking = inner.needs_missing_in_cluster(&needs).await?;
     if !lacking.is_empty() {
         return Ok(StartBlocker::MissingResources(peers::format_needs(
             &lacking, caller,
         )));
     }
-    if !shared.crash_loop.offers().is_superset(&markers) {
+    if !inner.crash_loop.offers().is_superset(&markers) {
         return Ok(if cluster.is_shared() {
             StartBlocker::Trial
         } else {
             StartBlocker::Suspected
         });
     }
-    if let Some(most) = shared.admission.jobs_max(tenant) {
+    if let Some(most) = inner.admission.jobs_max(tenant) {
         let owned = cluster.coordinator().owned().await?;
         let others = owned
             .iter()

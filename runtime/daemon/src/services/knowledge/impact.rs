@@ -97,12 +97,12 @@ async fn is_visible(store: &dyn Store, caller: &Caller, job_id: JobId) -> Result
 }
 
 async fn add_job_impact(
-    reach: &mut RevocationImpact,
+    impact: &mut RevocationImpact,
     store: &dyn Store,
     job_id: JobId,
     tasks: &ExposedTasks,
 ) -> Result<(), StoreError> {
-    reach
+    impact
         .tasks
         .extend(tasks.iter().map(|(task_id, signals)| AffectedTask {
             job_id,
@@ -112,7 +112,7 @@ async fn add_job_impact(
     for row in store.artifacts(job_id).await? {
         let version = row.version;
         if tasks.contains_key(&version.owner) {
-            reach.artifacts.push(AffectedArtifact {
+            impact.artifacts.push(AffectedArtifact {
                 job_id,
                 task_id: version.owner,
                 artifact_id: version.artifact_id,
@@ -125,7 +125,7 @@ async fn add_job_impact(
         if let StepKind::Tool { call_id, tool, ok } = row.kind
             && tasks.contains_key(&row.task_id)
         {
-            reach.tool_calls.push(AffectedCall {
+            impact.tool_calls.push(AffectedCall {
                 job_id,
                 task_id: row.task_id,
                 call_id,

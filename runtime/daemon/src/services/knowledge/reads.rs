@@ -207,12 +207,12 @@ pub(super) fn not_found(signal: SignalId) -> UserError {
 }
 
 /// Returns a signal's status as a guard on this node, or `None` if it is not an active guard.
-fn guard_status(look: &KnowledgeView, of: (u128, SignalId), mode_max: GuardMode) -> Option<GuardEnforcement> {
+fn guard_status(view: &KnowledgeView, of: (u128, SignalId), mode_max: GuardMode) -> Option<GuardEnforcement> {
     let (tenant, signal) = of;
-    let book = look.report.base.guards(tenant, mode_max, look.now);
+    let book = view.report.base.guards(tenant, mode_max, view.now);
     let entry = book.entries().find(|entry| entry.signal == signal)?;
-    let breaker = look.report.breakers.get(&of).copied().unwrap_or_default();
-    let state = breaker.state(entry.cool_down_ms(&breaker), look.now);
+    let breaker = view.report.breakers.get(&of).copied().unwrap_or_default();
+    let state = breaker.state(entry.cool_down_ms(&breaker), view.now);
     Some(GuardEnforcement {
         mode: entry.mode,
         breaker: state.as_str().to_owned(),

@@ -59,8 +59,8 @@ impl Rollouts {
         }
     }
 
-    async fn close_stage(&self, subject: &RolloutSubject, course: &RolloutMachine) -> Result<(), UserError> {
-        let place = |course: &RolloutMachine| (course.rollout.rollout_id, course.rollout.stage);
+    async fn close_stage(&self, subject: &RolloutSubject, machine: &RolloutMachine) -> Result<(), UserError> {
+        let place = |machine: &RolloutMachine| (machine.rollout.rollout_id, machine.rollout.stage);
         let now = self.deps.clock.now();
         let mut open = Vec::new();
         for state in [JobStatus::Running, JobStatus::Paused] {
@@ -72,8 +72,8 @@ impl Rollouts {
             };
             let is_awaited = |job: &&JobRow| {
                 !has_outcome(job)
-                    && job.submitted_at >= course.awaited_until
-                    && trial_of(job).is_some_and(|trial| (trial.rollout_id, trial.stage) == place(course))
+                    && job.submitted_at >= machine.awaited_until
+                    && trial_of(job).is_some_and(|trial| (trial.rollout_id, trial.stage) == place(machine))
             };
             open.extend(
                 self.deps
@@ -95,7 +95,7 @@ impl Rollouts {
         let of_candidate = open.iter().filter(|(_, is_candidate)| *is_candidate).count();
         let open: Vec<_> = open.iter().take(AWAITED_MAX).map(|(job, _)| *job).collect();
         let closing = self.change_machine(subject, |stored| {
-            if place(stored) == place(course) {
+            if place(stored) == place(machine) {
                 stored.close_stage(&open, of_candidate, now);
             }
         });

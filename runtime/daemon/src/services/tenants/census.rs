@@ -115,20 +115,20 @@ async fn collect_totals(service: &TenantService, busy: Vec<NodeId>) -> Result<Ce
     })
 }
 
-fn export(census: &mut Census, seen: &CensusSample, now: Duration) {
-    census.update(seen, now);
-    for (tenant, figures) in &census.stats {
+fn export(census: &mut Census, sample: &CensusSample, now: Duration) {
+    census.update(sample, now);
+    for (tenant, stats) in &census.stats {
         metrics::init_tenant(tenant);
         for doing in OpenJobState::ALL {
-            metrics::open_jobs(tenant, doing, figures.jobs[doing as usize]);
+            metrics::open_jobs(tenant, doing, stats.jobs[doing as usize]);
         }
-        metrics::job_inactivity(tenant, figures.longest_stall, figures.stuck);
-        metrics::effects_in_doubt(tenant, figures.in_doubt);
-        metrics::waiting_approvals(tenant, figures.approvals, figures.approval_age);
-        metrics::queue_age(tenant, figures.queue_age);
-        export_budget(tenant, figures.budget_used);
+        metrics::job_inactivity(tenant, stats.longest_stall, stats.stuck);
+        metrics::effects_in_doubt(tenant, stats.in_doubt);
+        metrics::waiting_approvals(tenant, stats.approvals, stats.approval_age);
+        metrics::queue_age(tenant, stats.queue_age);
+        export_budget(tenant, stats.budget_used);
     }
-    export_budget(&Arc::from(""), budget_shares(&seen.totals.common));
+    export_budget(&Arc::from(""), budget_shares(&sample.totals.common));
 }
 
 fn export_budget(tenant: &Arc<str>, used: [f64; 3]) {
@@ -169,40 +169,40 @@ struct TenantGauges {
 
 impl Census {
     /// Recomputes the statistics from one round's data.
-    fn update(&mut self, seen: &CensusSample, now: Duration) {
-        for figures in self.stats.values_mut() {
-            *figures = TenantGauges::default();
+    fn update(&mut self, sample: &CensusSample, now: Duration) {
+        for stats in self.stats.values_mut() {
+            *stats = TenantGauges::default();
         }
-        for tenant in &seen.tenants {
+        for tenant in &sample.tenants {
             self.stats_mut(tenant);
         }
-        for ((tenant, reason), jobs) in &seen.totals.open {
+        for ((tenant, reason), jobs) in &sample.totals.open {
             self.stats_mut(tenant).jobs[classify(*reason) as usize] += jobs;
         }
-        for (tenant, calls) in &seen.totals.calls {
-            let figures = self.stats_mut(tenant);
+        for (tenant, calls) in &sample.totals.calls {
+            let stats = self.stats_mut(tenant);
             let age_ms = calls
                 .waiting_since
-                .map_or(0, |since| seen.at.0.saturating_sub(since.0));
-            figures.in_doubt += calls.in_doubt;
-            figures.approvals += calls.waiting;
-            figures.approval_age = figures.approval_age.max(Duration::from_millis(age_ms));
+                .map_or(0, |since| sample.at.0.saturating_sub(since.0));
+            stats.in_doubt += calls.in_doubt;
+            stats.approvals += calls.waiting;
+            stats.approval_age = stats.approval_age.max(Duration::from_millis(age_ms));
         }
-        for (tenant, age) in &seen.totals.queue_ages {
-            let figures = self.stats_mut(tenant);
-            figures.queue_age = figures.queue_age.max(*age);
+        for (tenant, age) in &sample.totals.queue_ages {
+            let stats = self.stats_mut(tenant);
+            stats.queue_age = stats.queue_age.max(*age);
         }
         let before = mem::take(&mut self.progress);
-        for job in &seen.running_jobs {
+        for job in &sample.running_jobs {
             let silent = before.get(&job.job_id);
             let silent = silent.filter(|(signs, _)| *signs == job.progress_counter && !job.is_waiting);
             let since = silent.map_or(now, |(_, since)| *since);
             self.progress.insert(job.job_id, (job.progress_counter, since));
-            let figures = self.stats_mut(&job.tenant);
-            figures.longest_stall = figures.longest_stall.max(now.saturating_sub(since));
-            figures.stuck += u64::from(now.saturating_sub(since) > STUCK_AFTER);
+            let stats = self.stats_mut(&job.tenant);
+            stats.longest_stall = stats.longest_stall.max(now.saturating_sub(since));
+            stats.stuck += u64::from(now.saturating_sub(since) > STUCK_AFTER);
         }
-        for (tenant, activity) in &seen.totals.active {
+        for (tenant, activity) in &sample.totals.active {
             let [running, waiting, ..] = &mut self.stats_mut(tenant).jobs;
             // The query tables may not show yet that a job has started.
             (*running, *waiting) = (
@@ -210,9 +210,9 @@ impl Census {
                 waiting.saturating_sub(activity.running),
             );
         }
-        for (tenant, statement) in &seen.totals.statements {
-            let figures = self.stats_mut(tenant);
-            for (most, share) in figures.budget_used.iter_mut().zip(budget_shares(statement)) {
+        for (tenant, statement) in &sample.totals.statements {
+            let stats = self.stats_mut(tenant);
+            for (most, share) in stats.budget_used.iter_mut().zip(budget_shares(statement)) {
                 *most = most.max(share);
             }
         }

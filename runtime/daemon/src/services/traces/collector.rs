@@ -158,8 +158,8 @@ const fn is_retryable(status: StatusCode) -> bool {
 /// Returns the number of spans that a response reports as rejected.
 fn rejected_span_count(said: &[u8]) -> u64 {
     let said = ExportTraceServiceResponse::decode(said).unwrap_or_default();
-    let refused = said.partial_success.map_or(0, |partial| partial.rejected_spans);
-    u64::try_from(refused).unwrap_or_default()
+    let rejected = said.partial_success.map_or(0, |partial| partial.rejected_spans);
+    u64::try_from(rejected).unwrap_or_default()
 }
 
 /// Builds the request headers, adding `given` in OpenTelemetry's format, whose values are percent-encoded.

@@ -375,7 +375,12 @@ impl JobSpans {
     }
 
     /// Finishes a task's span. Returns `None` if the task had already ended.
-    fn finish_task(&mut self, task_id: TaskId, end: SpanOutcome<'_>, at: Timestamp) -> Option<FinishedSpan> {
+    fn finish_task(
+        &mut self,
+        task_id: TaskId,
+        outcome: SpanOutcome<'_>,
+        at: Timestamp,
+    ) -> Option<FinishedSpan> {
         let open = self.tasks.remove(&task_id);
         let task = self.job.tasks.get(&task_id);
         if task.is_some_and(|task| task.status.is_terminal()) {
@@ -404,7 +409,7 @@ impl JobSpans {
             let item = task.item.as_ref().filter(|_| self.content);
             attributes.extend(item.map(|item| text("anthill.item", &item.label)));
         }
-        let (began, events) = open.map_or((at, Vec::new()), |open| (open.started_at, open.events));
+        let (started, events) = open.map_or((at, Vec::new()), |open| (open.started_at, open.events));
         let span = Span {
             name: if is_agent {
                 format!("invoke_agent {worker}")
@@ -420,15 +425,15 @@ impl JobSpans {
                         .parent_of(task_id)
                         .map_or(self.job_span, |parent| self.task_span(parent)),
                 ),
-                began,
+                started,
                 at,
             )
         };
-        Some(self.with_outcome(span, attributes, end))
+        Some(self.with_outcome(span, attributes, outcome))
     }
 
     /// Finishes the job's span.
-    fn finish_job(&mut self, end: SpanOutcome<'_>, at: Timestamp) -> FinishedSpan {
+    fn finish_job(&mut self, outcome: SpanOutcome<'_>, at: Timestamp) -> FinishedSpan {
         let mut attributes = vec![
             text(OPERATION, "invoke_workflow"),
             text("gen_ai.conversation.id", self.job.job_id.to_string()),
@@ -455,7 +460,7 @@ impl JobSpans {
         self.job_span = self.trace.job(self.job.job_id, self.ends);
         self.reported_spending = self.job.spent;
         self.started_at = Timestamp::default();
-        self.with_outcome(span, attributes, end)
+        self.with_outcome(span, attributes, outcome)
     }
 
     /// Adds the outcome to a span. The failure's detail is included only if content is enabled.
@@ -500,7 +505,7 @@ fn provider_name(provider: &str) -> KeyValue {
 }
 
 /// Creates a span with its ids, parent, and start and end times.
-fn new_span(own: TraceParent, parent: Option<TraceParent>, began: Timestamp, ended: Timestamp) -> Span {
+fn new_span(own: TraceParent, parent: Option<TraceParent>, started: Timestamp, ended: Timestamp) -> Span {
     Span {
         trace_id: own.trace_id.to_be_bytes().to_vec(),
         span_id: own.span_id.to_be_bytes().to_vec(),
@@ -508,7 +513,7 @@ fn new_span(own: TraceParent, parent: Option<TraceParent>, began: Timestamp, end
         // The trace flag `sampled`.
         flags: 1,
         // The wall clock may have been set back in between.
-        start_time_unix_nano: nanoseconds(began.min(ended)),
+        start_time_unix_nano: nanoseconds(started.min(ended)),
         end_time_unix_nano: nanoseconds(ended),
         ..Span::default()
     }

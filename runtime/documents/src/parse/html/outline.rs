@@ -164,8 +164,8 @@ impl<'a> MarkupOutline<'a> {
     }
 
     /// Whether text with this placement is read.
-    pub(super) fn is_shown(&self, place: TextPlacement) -> bool {
-        match place.visibility {
+    pub(super) fn is_shown(&self, placement: TextPlacement) -> bool {
+        match placement.visibility {
             TextVisibility::Always => true,
             TextVisibility::IfAlone => self.shows_decoration,
             TextVisibility::Never => false,

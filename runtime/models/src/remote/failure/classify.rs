@@ -223,8 +223,8 @@ const PROBLEM_WORDS: [&str; 21] = [
 ];
 
 /// Classifies an error from its body and, if there is one, its HTTP status.
-pub(super) fn failure_kind(status: Option<u16>, said: &ProviderErrorBody) -> FailureKind {
-    let (code, words) = normalize(said);
+pub(super) fn failure_kind(status: Option<u16>, body: &ProviderErrorBody) -> FailureKind {
+    let (code, words) = normalize(body);
     let code_has = |names: &[&str]| names.iter().any(|name| code.contains(name));
     let words_have = |phrases: &[&str]| phrases.iter().any(|phrase| words.contains(phrase));
     // The message of a server error describes the server and not the request.
@@ -239,7 +239,7 @@ pub(super) fn failure_kind(status: Option<u16>, said: &ProviderErrorBody) -> Fai
         return FailureKind::Filtered;
     }
     if is_limited && status != Some(413) {
-        return classify_limit(said, &code, &words);
+        return classify_limit(body, &code, &words);
     }
     if status == Some(413) || code_has(&LENGTH_CODES) || words_have(&LENGTH_WORDS) {
         return FailureKind::TooLong;
@@ -261,8 +261,8 @@ pub(super) fn failure_kind(status: Option<u16>, said: &ProviderErrorBody) -> Fai
 }
 
 /// Whether a transient error is a rate limit. Errors within a stream have a code but no status.
-pub(super) fn is_rate_limit(status: Option<u16>, said: &ProviderErrorBody) -> bool {
-    let (code, _) = normalize(said);
+pub(super) fn is_rate_limit(status: Option<u16>, body: &ProviderErrorBody) -> bool {
+    let (code, _) = normalize(body);
     status.map_or_else(
         || RATE_CODES.iter().any(|name| code.contains(name)),
         |status| status == 429,
@@ -271,7 +271,7 @@ pub(super) fn is_rate_limit(status: Option<u16>, said: &ProviderErrorBody) -> bo
 
 /// Classifies a limit error as a request that is too large, an exhausted account or, most often, a temporary rate
 /// limit. A message that gives a wait is transient even if it mentions plans or billing.
-fn classify_limit(said: &ProviderErrorBody, code: &str, words: &str) -> FailureKind {
+fn classify_limit(body: &ProviderErrorBody, code: &str, words: &str) -> FailureKind {
     let has = |text: &str, parts: &[&str]| parts.iter().any(|part| text.contains(part));
     if has(code, &LENGTH_CODES) || has(words, &ABOVE_RATE_WORDS) || request_exceeds_limit(words) {
         return FailureKind::TooLong;
@@ -285,7 +285,7 @@ fn classify_limit(said: &ProviderErrorBody, code: &str, words: &str) -> FailureK
     if has(code, &ACCOUNT_CODES) {
         return FailureKind::Account;
     }
-    if said.retry_after.is_some() || has(words, &RATE_WORDS) || has(words, &WAIT_WORDS) {
+    if body.retry_after.is_some() || has(words, &RATE_WORDS) || has(words, &WAIT_WORDS) {
         return FailureKind::Transient;
     }
     if has(words, &ACCOUNT_WORDS) || mentions_problem(words, &ACCOUNT_SUBJECTS) {
@@ -325,9 +325,9 @@ fn mentions_problem(words: &str, whom: &[&str]) -> bool {
 ///
 /// A code with spaces is treated as part of the message. URLs are removed, because providers link to their billing page
 /// whatever the error.
-fn normalize(said: &ProviderErrorBody) -> (String, String) {
-    let lower = said.kind.to_ascii_lowercase();
-    let words = said.message.to_ascii_lowercase();
+fn normalize(body: &ProviderErrorBody) -> (String, String) {
+    let lower = body.kind.to_ascii_lowercase();
+    let words = body.message.to_ascii_lowercase();
     let is_word = |word: &&str| !word.contains("://");
     let words = words.split(' ').filter(is_word).collect::<Vec<_>>().join(" ");
     if lower.contains(' ') {

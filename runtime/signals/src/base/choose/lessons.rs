@@ -232,8 +232,8 @@ impl<'a> LessonSelector<'a> {
     /// broken.
     fn withhold_odds(&self, runs: SignalEvidence) -> f64 {
         let own = (runs.n - runs.y) / (runs.n + 1.0);
-        let usual = self.failure_rate(ScopeId::of(self.query.scope)).max(0.02);
-        (8.0 * own * (own / usual).powi(2)).min(WITHHOLD_ODDS_MAX) * runs.mean().unwrap_or(0.0)
+        let default = self.failure_rate(ScopeId::of(self.query.scope)).max(0.02);
+        (8.0 * own * (own / default).powi(2)).min(WITHHOLD_ODDS_MAX) * runs.mean().unwrap_or(0.0)
     }
 
     /// Records a lesson as considered. Returns it as a candidate if it may be shown.

@@ -130,10 +130,10 @@ fn deviations(claims: &ClaimTable, weights: &[f64], others_min: f64) -> Vec<f64>
             }
         }
     }
-    let usual = dispersion(&squares);
+    let default = dispersion(&squares);
     let deviation = |square: &ChiSquare| {
         if square.keys > 0.0 {
-            (square.sum / usual - square.keys) / square.variance.sqrt()
+            (square.sum / default - square.keys) / square.variance.sqrt()
         } else {
             0.0
         }

@@ -81,7 +81,7 @@ impl SignalIndex {
         query: &SearchQuery<'_>,
         hidden: &SnapshotMask,
         is_usable: &dyn Fn(SignalId) -> bool,
-        kept_words: FeedbackLookup<'_>,
+        lookup: FeedbackLookup<'_>,
     ) -> Vec<(SignalId, f64)> {
         let terms = words::terms(truncate_query(&email::without_envelope(query.text)), &[]);
         let is_triggered =
@@ -96,7 +96,7 @@ impl SignalIndex {
         });
         let mut found: Vec<_> = actions.map(|(id, _)| (*id, 1.0)).take(ACTIONS_MAX).collect();
         if query.reads_text {
-            found.extend(self.matches(query, &terms, hidden, is_usable, kept_words));
+            found.extend(self.matches(query, &terms, hidden, is_usable, lookup));
         }
         found
     }
@@ -120,7 +120,7 @@ impl SignalIndex {
         terms: &[u32],
         hidden: &SnapshotMask,
         is_usable: &dyn Fn(SignalId) -> bool,
-        kept_words: FeedbackLookup<'_>,
+        lookup: FeedbackLookup<'_>,
     ) -> Vec<(SignalId, f64)> {
         let corpora = query.scope.lineage().filter_map(|scope| self.lessons.get(&scope));
         let corpora: Vec<_> = corpora
@@ -147,7 +147,7 @@ impl SignalIndex {
             search.with_weak_matches(own, &found, &template, &usable)
         } else {
             if query.vector.is_none() {
-                feedback::rerank(&mut found, query, &search.corpora, kept_words);
+                feedback::rerank(&mut found, query, &search.corpora, lookup);
             }
             boost_corroborated(&found, hidden)
         };

@@ -238,7 +238,7 @@ pub fn unpack(bytes: &[u8], common: &[FactOrigin]) -> Result<DecodedBatch, FactD
                 batch.positions.push(batch.facts.len() + batch.errors.len());
                 batch.facts.push(fact);
             }
-            Err(flaw) => batch.errors.push(flaw),
+            Err(error) => batch.errors.push(error),
         }
     }
     Ok(batch)

@@ -56,14 +56,14 @@ pub fn check(fact: &Fact) -> Result<(), FactDecodeError> {
 
 /// Checks an extension fact's envelope. Its content is validated only when it is read, even by releases that know the
 /// kind: a fact that one release rejects and another forwards would split the fleet.
-fn check_extension(other: &ExtensionFact) -> Result<(), FactDecodeError> {
-    if !is_extension_kind(other.kind) {
+fn check_extension(fact: &ExtensionFact) -> Result<(), FactDecodeError> {
+    if !is_extension_kind(fact.kind) {
         return Err(FactDecodeError::Malformed);
     }
-    if !other.is_well_formed() {
+    if !fact.is_well_formed() {
         return Err(FactDecodeError::TooLarge);
     }
-    check_time(other.at)
+    check_time(fact.at)
 }
 
 /// Whether a signal's body and lists are within their size limits.

@@ -267,8 +267,8 @@ pub(super) fn target(from: &mut ByteReader<'_>) -> Result<TombstoneTarget, FactD
     })
 }
 
-pub(super) fn put_reason(out: &mut Vec<u8>, why: TombstoneReason) {
-    out.push(match why {
+pub(super) fn put_reason(out: &mut Vec<u8>, reason: TombstoneReason) {
+    out.push(match reason {
         TombstoneReason::Quarantine => 0,
         TombstoneReason::Equivocation => 1,
         TombstoneReason::Erasure => 2,
@@ -314,11 +314,11 @@ pub(super) fn bytes(from: &mut ByteReader<'_>, most: usize) -> Result<Vec<u8>, F
 }
 
 /// Writes an extension fact without its kind.
-pub(super) fn put_extension(out: &mut Vec<u8>, other: &ExtensionFact) {
-    put_varint(out, other.at);
-    put_about(out, other.about);
-    put_bytes(out, &other.key);
-    put_bytes(out, &other.content);
+pub(super) fn put_extension(out: &mut Vec<u8>, fact: &ExtensionFact) {
+    put_varint(out, fact.at);
+    put_about(out, fact.about);
+    put_bytes(out, &fact.key);
+    put_bytes(out, &fact.content);
 }
 
 pub(super) fn extension(from: &mut ByteReader<'_>, kind: u8) -> Result<ExtensionFact, FactDecodeError> {

@@ -26,14 +26,14 @@ pub const EXTENSION_BYTES_PER_ORIGIN_MAX: usize = EXTENSION_BYTES_MAX / 4;
 /// The overhead per fact besides its key and content: its ID, its writer and its log item.
 const ENTRY_BYTES: usize = 128;
 
-fn counted_bytes(other: &ExtensionFact) -> usize {
+fn counted_bytes(fact: &ExtensionFact) -> usize {
     // A note is about as large as a signal, and is likewise limited only by the number of entries per stream.
-    let is_note = notes::KINDS.contains(&other.kind)
-        && other.content.len() <= size_of::<JobId>() + notes::TASK_BYTES_MAX;
+    let is_note =
+        notes::KINDS.contains(&fact.kind) && fact.content.len() <= size_of::<JobId>() + notes::TASK_BYTES_MAX;
     if is_note {
         0
     } else {
-        ENTRY_BYTES + other.key.len() + other.content.len()
+        ENTRY_BYTES + fact.key.len() + fact.content.len()
     }
 }
 
@@ -96,13 +96,13 @@ impl ExtensionTable {
     }
 
     /// Whether a value fits within the size limits, after subtracting the value that it replaces.
-    pub(super) fn has_capacity(&self, origin: FactOrigin, other: &ExtensionFact) -> bool {
-        let held = self.stored_bytes(other.id(), origin);
-        let more = counted_bytes(other).saturating_sub(held);
+    pub(super) fn has_capacity(&self, origin: FactOrigin, fact: &ExtensionFact) -> bool {
+        let held = self.stored_bytes(fact.id(), origin);
+        let more = counted_bytes(fact).saturating_sub(held);
         let by_origin = self.bytes_by_origin.get(&origin).copied().unwrap_or(0);
         // Tallies leave capacity for the facts that affect runs, such as pins.
         let limit = |max: usize| {
-            if other.kind == TALLY_KIND && more > 0 {
+            if fact.kind == TALLY_KIND && more > 0 {
                 max / 8 * 7
             } else {
                 max
@@ -121,14 +121,14 @@ impl ExtensionTable {
         &mut self,
         origin: FactOrigin,
         stamp: Stamp,
-        other: &ExtensionFact,
+        fact: &ExtensionFact,
     ) -> StampComparison {
-        let id = other.id();
+        let id = fact.id();
         let before = self.stored_bytes(id, origin);
         let claims = self.claims.get_or_default(id);
-        let order = claims.merge(origin, (stamp, Arc::new(other.clone())));
+        let order = claims.merge(origin, (stamp, Arc::new(fact.clone())));
         self.update_sizes(origin, before, self.stored_bytes(id, origin));
-        if let Some(signal) = other.about {
+        if let Some(signal) = fact.about {
             self.by_signal.insert((signal, id, origin));
         }
         order

@@ -185,13 +185,13 @@ impl Replica {
     /// Updates the stream logs after an entry was merged, and returns the outcome.
     fn update_logs(
         &mut self,
-        order: StampComparison,
+        comparison: StampComparison,
         entry: EntryKey,
         stamp: Stamp,
         number: u32,
     ) -> FactMergeOutcome {
-        let StampComparison::Newer(before) = order else {
-            return match order {
+        let StampComparison::Newer(before) = comparison else {
+            return match comparison {
                 StampComparison::Conflict => FactMergeOutcome::Equivocation,
                 _ => FactMergeOutcome::Known,
             };
@@ -622,10 +622,10 @@ impl Replica {
         }
     }
 
-    /// Drops expired entries, but checks only the cells and signals in `fading`. Returns the number of dropped entries.
-    pub fn collect_garbage_among(&mut self, fading: &ExpiryCandidates, now: u64) -> usize {
+    /// Drops expired entries, but checks only the cells and signals in `candidates`. Returns the number of dropped entries.
+    pub fn collect_garbage_among(&mut self, candidates: &ExpiryCandidates, now: u64) -> usize {
         let mut dropped = 0;
-        for key in fading.keys.iter().copied() {
+        for key in candidates.keys.iter().copied() {
             let (params, Some(slot)) = (&self.params, self.cells.slot(&key)) else {
                 continue;
             };
@@ -637,7 +637,7 @@ impl Replica {
                 self.track_removal(Fact::Cell { origin, key, cell });
             }
         }
-        for entry in self.expired_entries(&fading.signals, now) {
+        for entry in self.expired_entries(&candidates.signals, now) {
             dropped += usize::from(self.remove(entry).is_some());
             if let EntryKey::Tomb(target, _) = entry {
                 self.rewind_excluded(target);

@@ -178,8 +178,8 @@ impl AuditChains {
                 self.changed.insert(name);
             }
         }
-        for flaw in walk.report.flaws {
-            self.record_finding(flaw);
+        for error in walk.report.flaws {
+            self.record_finding(error);
         }
     }
 
@@ -188,17 +188,17 @@ impl AuditChains {
         let findings = &mut self.root.findings;
         findings.retain(|finding| finding.until.is_none_or(|until| until >= before));
         // A missing chain or chain end has no row that could expire, so turn it into a finding, which does expire.
-        let mut flaws = Vec::from_iter(self.missing_chains());
+        let mut errors = Vec::from_iter(self.missing_chains());
         self.root.length = self.length();
         for (name, chain) in &mut self.chains {
             if chain.anchor != chain.head && !occupied.contains(name) {
-                flaws.push(missing_end(name));
+                errors.push(missing_end(name));
                 chain.anchor = chain.head;
                 self.changed.insert(name.clone());
             }
         }
-        for flaw in flaws {
-            self.record_finding(flaw);
+        for error in errors {
+            self.record_finding(error);
         }
     }
 

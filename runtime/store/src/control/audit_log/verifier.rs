@@ -53,12 +53,12 @@ impl ChainVerifier {
         Ok(walk.report)
     }
 
-    fn count(&mut self, flaw: Option<String>) {
+    fn count(&mut self, error: Option<String>) {
         let AuditLogReport { entries, flaws, .. } = &mut self.report;
         *entries += 1;
         match flaws.len() {
-            ..VIOLATIONS_MAX => flaws.extend(flaw),
-            VIOLATIONS_MAX => flaws.extend(flaw.map(|_| "further flawed entries are not listed".to_owned())),
+            ..VIOLATIONS_MAX => flaws.extend(error),
+            VIOLATIONS_MAX => flaws.extend(error.map(|_| "further flawed entries are not listed".to_owned())),
             _ => {}
         }
     }

@@ -194,9 +194,9 @@ pub fn visit_facts(dir: &Path, mut visit: impl FnMut(&[u8], &[u8])) -> Result<()
 
 /// Opens a database in a read transaction.
 fn open(dir: &Path, format: DatabaseFormat) -> Result<Connection, StoreError> {
-    let refused = |error: rusqlite::Error| open_failure(dir, &error);
-    let conn = schema::open_to_inspect(&dir.join(format.file)).map_err(refused)?;
-    conn.execute_batch("BEGIN").map_err(refused)?;
-    format.check(schema::user_version(&conn).map_err(refused)?)?;
+    let rejected = |error: rusqlite::Error| open_failure(dir, &error);
+    let conn = schema::open_to_inspect(&dir.join(format.file)).map_err(rejected)?;
+    conn.execute_batch("BEGIN").map_err(rejected)?;
+    format.check(schema::user_version(&conn).map_err(rejected)?)?;
     Ok(conn)
 }

@@ -95,15 +95,15 @@ pub(super) fn copy_data_dir(dir: &Path, copy: &Path) -> Result<SnapshotSummary, 
 
 /// Opens all databases and only then starts their read transactions, so that their snapshots are nearly simultaneous.
 fn pin(dir: &Path) -> Result<Vec<PinnedDatabase>, StoreError> {
-    let refused = |error: rusqlite::Error| open_failure(dir, &error);
+    let rejected = |error: rusqlite::Error| open_failure(dir, &error);
     let mut pinned = Vec::new();
     for file in DATABASES.into_iter().filter(|file| dir.join(file).exists()) {
-        let conn = schema::open_read_only(&dir.join(file)).map_err(refused)?;
+        let conn = schema::open_read_only(&dir.join(file)).map_err(rejected)?;
         pinned.push(PinnedDatabase { file, conn });
     }
     for PinnedDatabase { conn, .. } in &pinned {
-        conn.execute_batch("BEGIN").map_err(refused)?;
-        schema::user_version(conn).map_err(refused)?;
+        conn.execute_batch("BEGIN").map_err(rejected)?;
+        schema::user_version(conn).map_err(rejected)?;
     }
     Ok(pinned)
 }
@@ -175,7 +175,7 @@ fn summarize(pinned: &[PinnedDatabase], dir: &Path, copy: &Path) -> Result<Snaps
 fn summarize_jobs(
     journal: &Connection,
     dir: &Path,
-    taken: &mut SnapshotSummary,
+    summary: &mut SnapshotSummary,
     visit: &mut impl FnMut(PathBuf),
 ) -> Result<(), StoreError> {
     let root = dir.join(UPLOADS);
@@ -184,11 +184,11 @@ fn summarize_jobs(
         let Some(last) = read_frame(journal, &lease, lease.head.last_seq.max(1)) else {
             continue;
         };
-        taken.jobs += 1;
+        summary.jobs += 1;
         if last.events.iter().any(JobEvent::ends_job) {
             continue;
         }
-        taken.unfinished_jobs += 1;
+        summary.unfinished_jobs += 1;
         let first = read_frame(journal, &lease, 1);
         let inputs = first.iter().filter_map(Frame::spec).flat_map(|spec| &spec.inputs);
         for below in inputs.filter_map(|input| input.path.strip_prefix(&root).ok()) {

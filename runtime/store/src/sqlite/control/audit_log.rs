@@ -175,9 +175,9 @@ fn load_chains_where(
     rows.collect()
 }
 
-fn save_chains(conn: &Connection, ends: &AuditChains) -> rusqlite::Result<()> {
+fn save_chains(conn: &Connection, chains: &AuditChains) -> rusqlite::Result<()> {
     let mut write = conn.prepare_cached("INSERT OR REPLACE INTO audit_chains VALUES (?1, ?2, ?3)")?;
-    for SealedState { name, state, seal } in ends.changes() {
+    for SealedState { name, state, seal } in chains.changes() {
         write.execute(params![name, state, seal])?;
     }
     Ok(())
@@ -186,11 +186,11 @@ fn save_chains(conn: &Connection, ends: &AuditChains) -> rusqlite::Result<()> {
 /// Verifies the entries that match an SQL condition, which must select the oldest ones of each chain.
 fn verify_where(
     conn: &Connection,
-    ends: &AuditChains,
+    chains: &AuditChains,
     condition: &str,
     values: &[&dyn ToSql],
 ) -> rusqlite::Result<ChainVerifier> {
-    let mut walk = ends.start_verification();
+    let mut walk = chains.start_verification();
     let sql = format!("SELECT {COLUMNS}, link FROM audit WHERE {condition} ORDER BY number");
     for entry in conn.prepare_cached(&sql)?.query_map(values, parse_entry)? {
         walk.visit(&entry?);

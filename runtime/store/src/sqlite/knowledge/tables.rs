@@ -46,18 +46,18 @@ const IS_OPEN: &str = "conclusion IS NULL AND substr(receipt_id, 1, 6) <> x'0065
 pub(super) fn open(dir: &Path, options: &StoreOptions) -> Result<Connection, StoreError> {
     creation::create(dir, KNOWLEDGE_FILE, create_tables)?;
     directory::sync(dir)?;
-    let refused = |error: rusqlite::Error| open_failure(dir, &error);
+    let rejected = |error: rusqlite::Error| open_failure(dir, &error);
     let path = dir.join(KNOWLEDGE_FILE);
-    let mut conn = Connection::open_with_flags(path, schema::writer_flags()).map_err(refused)?;
-    schema::configure(&conn, schema::CACHE_KIB).map_err(refused)?;
-    let found = schema::user_version(&conn).map_err(refused)?;
+    let mut conn = Connection::open_with_flags(path, schema::writer_flags()).map_err(rejected)?;
+    schema::configure(&conn, schema::CACHE_KIB).map_err(rejected)?;
+    let found = schema::user_version(&conn).map_err(rejected)?;
     formats::KNOWLEDGE.check(found)?;
-    schema::set_up_durable(&conn).map_err(refused)?;
-    schema::set_size_limit(&conn, options).map_err(refused)?;
+    schema::set_up_durable(&conn).map_err(rejected)?;
+    schema::set_size_limit(&conn, options).map_err(rejected)?;
     if found == 0 {
-        create_tables(&mut conn).map_err(refused)?;
+        create_tables(&mut conn).map_err(rejected)?;
     } else if found < FORMAT {
-        upgrade(&conn).map_err(refused)?;
+        upgrade(&conn).map_err(rejected)?;
     }
     Ok(conn)
 }

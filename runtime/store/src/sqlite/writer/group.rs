@@ -61,8 +61,8 @@ impl<'a> WriteGroup<'a> {
     }
 
     /// Executes one operation. Its result is valid only once the transaction is durable.
-    pub(super) fn apply(&mut self, work: WriteOp) -> Result<WriteResult, StoreError> {
-        let answer = match work {
+    pub(super) fn apply(&mut self, op: WriteOp) -> Result<WriteResult, StoreError> {
+        let answer = match op {
             WriteOp::Append(append) => self.append(&append)?,
             WriteOp::TakeLease { job_id, holder } => self.take_lease(job_id, holder)?,
             WriteOp::PutSnapshot { job_id, snapshot } => self.put_snapshot(job_id, &snapshot)?,
@@ -208,9 +208,9 @@ impl<'a> WriteGroup<'a> {
         Ok(Ok(WriteAck::Done))
     }
 
-    fn sweep(&mut self, piece: &SweepBatch) -> Result<WriteResult, StoreError> {
-        sweep::remove(self.conn, piece).map_err(|error| write_failure(&error))?;
-        self.report.removal_bytes += piece.log_bytes();
+    fn sweep(&mut self, batch: &SweepBatch) -> Result<WriteResult, StoreError> {
+        sweep::remove(self.conn, batch).map_err(|error| write_failure(&error))?;
+        self.report.removal_bytes += batch.log_bytes();
         Ok(Ok(WriteAck::Done))
     }
 

@@ -249,7 +249,7 @@ pub(super) fn invalid_url(text: &str) -> ToolOutput {
 fn check_host(url: &Url, call: &HttpCall, rules: &NetworkRules) -> Result<(), ToolOutput> {
     rules
         .refusal(url, &call.hosts)
-        .map_or(Ok(()), |refusal| Err(ToolOutput::failure(refusal)))
+        .map_or(Ok(()), |rejection| Err(ToolOutput::failure(rejection)))
 }
 
 /// Loads the secret values of a call's headers from the vault.

@@ -210,8 +210,8 @@ impl WorkspaceShell {
 }
 
 impl Process for WorkspaceProcess {
-    fn exchange(&mut self, told: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
-        self.process.exchange(told)
+    fn exchange(&mut self, input: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
+        self.process.exchange(input)
     }
 
     fn complaint(&mut self) -> String {

@@ -30,7 +30,7 @@ impl<B: MutantConfig> Lead<B> {
     pub(crate) fn on_stopped(&mut self, from: AgentKey) {
         match self.effects.after_stops.remove(&from) {
             Some(AfterStop::Fail(failure)) => self.on_failed(from, failure),
-            Some(AfterStop::Hold(obstacle)) => self.on_blocked(from, obstacle),
+            Some(AfterStop::Hold(blocker)) => self.on_blocked(from, blocker),
             None => {
                 self.phases.remove_agent(from);
                 self.park(from.task_id);

@@ -182,21 +182,21 @@ impl<B: MutantConfig> Lead<B> {
         let has_placeholders =
             self.is_draft() && caller.is_some_and(|role| matches!(role.spec.run, RoleRunner::Tool(_)));
         let is_critic = call.effect().writes() && from.kind != AgentKind::Worker;
-        let refusal = intent.refusal.clone().or_else(|| excessive_nesting(args));
-        let refusal =
-            refusal.or_else(|| is_critic.then(|| "only workers may call tools that write".to_owned()));
+        let rejection = intent.refusal.clone().or_else(|| excessive_nesting(args));
+        let rejection =
+            rejection.or_else(|| is_critic.then(|| "only workers may call tools that write".to_owned()));
         let has_schema = !has_placeholders && intent.declared_step.is_none();
-        let refusal = refusal.or_else(|| self.roles.argument_error(name, args).filter(|_| has_schema));
+        let rejection = rejection.or_else(|| self.roles.argument_error(name, args).filter(|_| has_schema));
         let writes = call.effect().writes();
-        let refusal = refusal.or_else(|| writes.then(|| self.inherited_doubt(from.task_id, intent))?);
-        let refusal = refusal.or_else(|| (writes && has_schema).then(|| self.ambiguity_error(call))?);
-        if let Some(refusal) = refusal {
+        let rejection = rejection.or_else(|| writes.then(|| self.inherited_doubt(from.task_id, intent))?);
+        let rejection = rejection.or_else(|| (writes && has_schema).then(|| self.ambiguity_error(call))?);
+        if let Some(rejection) = rejection {
             self.record_decision(
                 call,
-                PolicyRuling::without_rule(PolicyDecision::Deny, &refusal),
+                PolicyRuling::without_rule(PolicyDecision::Deny, &rejection),
                 None,
             );
-            return self.send_order(from, CallOrder::from_output(ToolOutput::failure(refusal)));
+            return self.send_order(from, CallOrder::from_output(ToolOutput::failure(rejection)));
         }
         let is_equal = same_call_as(intent);
         if writes && let Some(of) = self.duplicate_write(from.task_id, intent) {

@@ -320,13 +320,13 @@ impl Inheritance {
         &self,
         task_id: TaskId,
         node: &PlanNode,
-        wording: Option<&RenderedQuestion>,
+        rendered_question: Option<&RenderedQuestion>,
     ) -> Option<String> {
         let (asked, question) = self.questions.get(&task_id)?;
         question
             .answer
             .clone()
-            .filter(|_| **asked == *node && question.wording.as_deref() == wording)
+            .filter(|_| **asked == *node && question.wording.as_deref() == rendered_question)
     }
 }
 

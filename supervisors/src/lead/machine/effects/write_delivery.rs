@@ -270,7 +270,8 @@ impl<B: MutantConfig> Lead<B> {
         let is_ambiguous = sending.is_ambiguous;
         let entry = self.journal.job.calls.get(call_id);
         let tool = entry.and_then(|entry| self.roles.own_tools().tools.get(&entry.tool));
-        let (Some(effect), Some((step, began))) = (entry.map(|entry| entry.effect), sending.in_flight.take())
+        let (Some(effect), Some((step, started))) =
+            (entry.map(|entry| entry.effect), sending.in_flight.take())
         else {
             return self.order_stop(from, None);
         };
@@ -283,7 +284,7 @@ impl<B: MutantConfig> Lead<B> {
                 }
                 return self.order_stop(from, Some(AfterStop::Fail(failure)));
             }
-            (WriteStep::Probe, WriteOutcome::NoEffect(_)) if began >= sending.settled_at => {
+            (WriteStep::Probe, WriteOutcome::NoEffect(_)) if started >= sending.settled_at => {
                 sending.is_ambiguous = false;
                 (
                     CallState::Allowed,
@@ -299,26 +300,26 @@ impl<B: MutantConfig> Lead<B> {
             (WriteStep::Send, WriteOutcome::Asks(detail)) if !is_ambiguous => (CallState::Allowed, detail),
             // A rejected resend, for example because of bad credentials, reveals nothing about the earlier send.
             (WriteStep::Send, WriteOutcome::NoEffect(detail)) => {
-                let goes_on = sending.back_off(cx, UNSENT_TRIES_MAX);
+                let continues = sending.back_off(cx, UNSENT_TRIES_MAX);
                 let detail = format!("its outcome is unknown, and a resend was rejected: {detail}");
                 (
-                    retry_or_end(goes_on, CallState::Prepared, CallState::InDoubt),
+                    retry_or_end(continues, CallState::Prepared, CallState::InDoubt),
                     detail,
                 )
             }
             (WriteStep::Send, WriteOutcome::NotSent(detail)) if !is_ambiguous => {
-                let goes_on = sending.back_off(cx, UNSENT_TRIES_MAX);
+                let continues = sending.back_off(cx, UNSENT_TRIES_MAX);
                 (
-                    retry_or_end(goes_on, CallState::Allowed, CallState::Failed),
+                    retry_or_end(continues, CallState::Allowed, CallState::Failed),
                     detail,
                 )
             }
             (_, WriteOutcome::Later { detail, wait }) => {
-                let goes_on = sending.postpone(cx, wait, tool.map(|tool| &**tool));
+                let continues = sending.postpone(cx, wait, tool.map(|tool| &**tool));
                 let state = if is_ambiguous {
-                    retry_or_end(goes_on, CallState::Prepared, CallState::InDoubt)
+                    retry_or_end(continues, CallState::Prepared, CallState::InDoubt)
                 } else {
-                    retry_or_end(goes_on, CallState::Allowed, CallState::Failed)
+                    retry_or_end(continues, CallState::Allowed, CallState::Failed)
                 };
                 (state, detail)
             }
@@ -329,9 +330,9 @@ impl<B: MutantConfig> Lead<B> {
                 if step == WriteStep::Send {
                     sending.mark_ambiguous(cx, tool.map(|tool| &**tool));
                 }
-                let goes_on = effect != EffectClass::Irreversible && sending.back_off(cx, TRIES_MAX);
+                let continues = effect != EffectClass::Irreversible && sending.back_off(cx, TRIES_MAX);
                 (
-                    retry_or_end(goes_on, CallState::Prepared, CallState::InDoubt),
+                    retry_or_end(continues, CallState::Prepared, CallState::InDoubt),
                     detail,
                 )
             }
@@ -387,10 +388,10 @@ impl<B: MutantConfig> Lead<B> {
     }
 
     /// Marks a write as in doubt if an operator aborted it or stopped it between two tries, so that it is not resent.
-    pub(crate) fn mark_killed_in_doubt(&mut self, task_id: TaskId, obstacle: &Blocker) {
+    pub(crate) fn mark_killed_in_doubt(&mut self, task_id: TaskId, blocker: &Blocker) {
         let sending = self.effects.deliveries.remove(&task_id).filter(|sending| {
             let entry = self.journal.job.calls.get(sending.call_id);
-            (sending.in_flight.is_some() || matches!(obstacle, Blocker::Hold(_)))
+            (sending.in_flight.is_some() || matches!(blocker, Blocker::Hold(_)))
                 && entry.is_some_and(|entry| entry.state == CallState::Prepared)
         });
         if let Some(sending) = sending {
@@ -454,6 +455,6 @@ impl<B: MutantConfig> Lead<B> {
     }
 }
 
-const fn retry_or_end(goes_on: bool, retried: CallState, ended: CallState) -> CallState {
-    if goes_on { retried } else { ended }
+const fn retry_or_end(continues: bool, retried: CallState, ended: CallState) -> CallState {
+    if continues { retried } else { ended }
 }

@@ -24,12 +24,12 @@ const BATCH_BYTES: u64 = 4 * 1024 * 1024;
 
 impl<B: MutantConfig> Lead<B> {
     /// Requests the next batch of a listing's texts, or applies the listing once they are all stored.
-    pub(crate) fn store_texts(&mut self, mut listed: InputListing) {
+    pub(crate) fn store_texts(&mut self, mut listing: InputListing) {
         let mut batch = Vec::new();
         let mut bytes = 0;
         while batch.len() < BATCH_TEXTS_MAX
             && bytes < BATCH_BYTES
-            && let Some(text) = listed.texts.pop_front()
+            && let Some(text) = listing.texts.pop_front()
         {
             if !self.has_text(&text.path, text.digest) {
                 bytes += text.bytes;
@@ -37,9 +37,9 @@ impl<B: MutantConfig> Lead<B> {
             }
         }
         if batch.is_empty() {
-            self.use_listing(listed);
+            self.use_listing(listing);
         } else if self.state == LeadState::Working {
-            self.inputs.pending_listing = Some(listed);
+            self.inputs.pending_listing = Some(listing);
             self.journal.defer(LeadAction::LoadTexts(batch));
         }
     }

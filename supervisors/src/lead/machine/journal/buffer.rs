@@ -135,11 +135,11 @@ impl JournalBuffer {
     /// Returns the maximum number of concurrent agents at the current degradation level.
     pub(crate) fn agents_max(&self) -> usize {
         let spec = self.job.spec.as_ref();
-        let usual = spec.map_or(1, |spec| spec.work.workers_max.max(1));
+        let default = spec.map_or(1, |spec| spec.work.workers_max.max(1));
         if self.degradation >= DegradationLevel::FewerAgents {
-            return usual.div_ceil(2) as usize;
+            return default.div_ceil(2) as usize;
         }
-        usual as usize
+        default as usize
     }
 
     /// Journals the degradation level at which a worker starts. A task retains its level once started, so that its
@@ -225,7 +225,9 @@ impl JournalBuffer {
         planted: LeadMutants,
     ) -> Result<bool, BudgetExceeded> {
         match self.job.ledger.reserve(task_id, step_id, amount) {
-            Err(refusal) if planted.overshoots_searches && refusal.dimension == Dimension::SearchSteps => {
+            Err(rejection)
+                if planted.overshoots_searches && rejection.dimension == Dimension::SearchSteps =>
+            {
                 Ok(true)
             }
             reserved => Ok(reserved? != ReserveOutcome::Unchanged),

@@ -8,8 +8,8 @@ use crate::lead::machine::{FRAMES_AHEAD_MAX, Lead, MutantConfig};
 
 impl<B: MutantConfig> Lead<B> {
     pub(crate) fn on_appended(&mut self, seq: u64, out: &mut Vec<LeadAction>) {
-        let under_way = &mut self.journal.outbox.in_flight;
-        let Some((_, held)) = under_way.pop_front_if(|(awaited, _)| *awaited == seq) else {
+        let in_flight = &mut self.journal.outbox.in_flight;
+        let Some((_, held)) = in_flight.pop_front_if(|(awaited, _)| *awaited == seq) else {
             return;
         };
         self.journal.outbox.durable_seq = seq;
@@ -31,8 +31,8 @@ impl<B: MutantConfig> Lead<B> {
 
     /// Turns a deferred action into an action for the shell. Returns `None` if there is nothing for the shell to do, in
     /// which case the outcome is handled here.
-    fn resolve_deferred(&mut self, held: DeferredAction) -> Option<LeadAction> {
-        match held {
+    fn resolve_deferred(&mut self, action: DeferredAction) -> Option<LeadAction> {
+        match action {
             DeferredAction::Ready(step) => return Some(step),
             DeferredAction::Send(from, order) => return self.release_send(from, order),
             DeferredAction::MakePlan => {

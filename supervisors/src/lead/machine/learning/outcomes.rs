@@ -442,8 +442,8 @@ impl JournalBuffer {
     /// Whether a task's report must wait for the result of its subplan's round, because it includes the lesson from
     /// that round.
     fn awaits_round(&self, task_id: TaskId) -> bool {
-        let mended = self.redone_subplan(task_id);
-        mended.is_some_and(|(subplan, _)| !self.job.nodes[subplan].is_complete())
+        let fixed = self.redone_subplan(task_id);
+        fixed.is_some_and(|(subplan, _)| !self.job.nodes[subplan].is_complete())
     }
 
     /// Returns the `until` condition that a subplan met after this task redid its work.
@@ -531,18 +531,18 @@ fn score_of_planning(job: &BudgetedJob) -> Option<u16> {
     // A planning task that was cancelled with its job has no verdict of its own.
     let planning = planning.filter(|task| task.status != TaskStatus::Cancelled);
     let reason = planning.and_then(|task| task.reason);
-    let refused = reason.map_or(!job.refused.is_empty(), ReasonCode::judges_work);
-    refused.then_some(0)
+    let rejected = reason.map_or(!job.refused.is_empty(), ReasonCode::judges_work);
+    rejected.then_some(0)
 }
 
 /// Returns the score of a plan that ran: the final review's score of its result, or 0 if its work was rejected.
-fn score_of_result(standing: PlanProgress<'_>) -> Option<u16> {
-    if let Some(index) = standing.first_unsuccessful_node() {
-        let cause = standing.cause_of(index);
-        return standing.first_failure(cause).0.judges_work().then_some(0);
+fn score_of_result(progress: PlanProgress<'_>) -> Option<u16> {
+    if let Some(index) = progress.first_unsuccessful_node() {
+        let cause = progress.cause_of(index);
+        return progress.first_failure(cause).0.judges_work().then_some(0);
     }
-    let job = standing.job;
-    let tasks = &job.nodes.get(standing.last_node()?)?.tasks;
+    let job = progress.job;
+    let tasks = &job.nodes.get(progress.last_node()?)?.tasks;
     let mut reviews = tasks
         .iter()
         .filter_map(|task_id| job.tasks.get(task_id)?.reviews.last());

@@ -67,9 +67,9 @@ impl<'a> TaskContext<'a> {
         steps.iter().any(|step| step.phase == phase)
     }
 
-    /// Builds an agent's recall request against the snapshot `cut`. Returns `None` if the agent has no role that uses
+    /// Builds an agent's recall request against the snapshot `snapshot_ref`. Returns `None` if the agent has no role that uses
     /// knowledge.
-    pub(crate) fn recall_request(&self, key: AgentKey, cut: SnapshotRef) -> Option<RecallRequest> {
+    pub(crate) fn recall_request(&self, key: AgentKey, snapshot_ref: SnapshotRef) -> Option<RecallRequest> {
         let agent = self.profile(key)?;
         let model = agent.model();
         let role = agent.role()?;
@@ -93,7 +93,7 @@ impl<'a> TaskContext<'a> {
             job_id: self.job.job_id,
             task_id: key.task_id,
             seed: self.seed(key),
-            cut: (!self.mutants.ignores_snapshot && self.job.table().is_none()).then_some(cut),
+            cut: (!self.mutants.ignores_snapshot && self.job.table().is_none()).then_some(snapshot_ref),
             peers: peer_count(self.job, key),
             tenant: agent.spec.tenant.clone(),
             scope: agent.scope(role)?,
@@ -159,7 +159,7 @@ impl<'a> TaskContext<'a> {
             routed_model: routed_model(self.job, key),
             rejected_model: task
                 .and_then(|task| task.refused_tiers.last())
-                .map(|refused| &refused.escalation.from),
+                .map(|rejected| &rejected.escalation.from),
             level: degradation_of(self.job, key.task_id),
         })
     }
@@ -262,8 +262,8 @@ impl<'a> AgentProfile<'a> {
             AgentKind::Planner => &self.spec.model,
             AgentKind::Worker => {
                 let role = self.author.and_then(|author| self.roles.get(author));
-                let usual = || default_model(self.spec, role.map(|role| &*role.spec), self.level);
-                self.routed_model.unwrap_or_else(usual)
+                let default = || default_model(self.spec, role.map(|role| &*role.spec), self.level);
+                self.routed_model.unwrap_or_else(default)
             }
         }
     }
@@ -295,8 +295,8 @@ impl<'a> AgentProfile<'a> {
             }
         };
         let mut options: Vec<ModelOption> = models.iter().map(option).collect();
-        if let Some(refused) = self.rejected_model {
-            ModelOption::refuse(&mut options, refused);
+        if let Some(rejected) = self.rejected_model {
+            ModelOption::refuse(&mut options, rejected);
         }
         options
     }

@@ -86,11 +86,11 @@ impl AgentlessNodes<'_> {
         &mut self,
         index: usize,
         node: &PlanNode,
-        wording: Option<&RenderedQuestion>,
+        question: Option<&RenderedQuestion>,
     ) -> bool {
         self.nodes.insert(index, NodePhase::Launched);
         for task_id in self.progress().open_tasks(index) {
-            questions::ask_person(self.journal, task_id, node, wording.cloned().map(Box::new));
+            questions::ask_person(self.journal, task_id, node, question.cloned().map(Box::new));
         }
         true
     }

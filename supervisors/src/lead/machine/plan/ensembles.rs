@@ -301,10 +301,10 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    fn start_members(&mut self, shaped: &EnsembleNode<'_>, count: u32) {
-        let node = shaped.node;
-        let role = shaped.node.role.as_deref();
-        let last = shaped
+    fn start_members(&mut self, ensemble_node: &EnsembleNode<'_>, count: u32) {
+        let node = ensemble_node.node;
+        let role = ensemble_node.node.role.as_deref();
+        let last = ensemble_node
             .members
             .last()
             .and_then(|member| member.node.part.as_deref());
@@ -336,10 +336,10 @@ impl<B: MutantConfig> Lead<B> {
                 } else {
                     1
                 };
-                let before = shaped
+                let before = ensemble_node
                     .members
                     .iter()
-                    .skip(shaped.members.len().saturating_sub(count as usize));
+                    .skip(ensemble_node.members.len().saturating_sub(count as usize));
                 let peers: Vec<String> = before.map(|member| member.node.id.clone()).collect();
                 let speakers = (1..).zip(node.speakers());
                 let statements = speakers.map(|(speaker, role)| {
@@ -365,10 +365,10 @@ impl<B: MutantConfig> Lead<B> {
         &self,
         owner: &PlanNode,
         role: Option<&str>,
-        part: NodePurpose,
+        purpose: NodePurpose,
         peers: &[String],
     ) -> PlanNode {
-        let name = match &part {
+        let name = match &purpose {
             NodePurpose::Attempt { number, .. } => format!("try{number}"),
             NodePurpose::Statement { round, speaker } => format!("round{round}-{speaker}"),
             NodePurpose::Judge => "judge".to_owned(),
@@ -395,7 +395,7 @@ impl<B: MutantConfig> Lead<B> {
             review: has_verifier || owner.review && !role.is_some_and(|role| self.roles.selects(role)),
             when: owner.when.clone(),
             within: Some(owner.id.clone()),
-            part: Some(Box::new(part)),
+            part: Some(Box::new(purpose)),
             ..PlanNode::new(format!("{}-{name}", owner.id), owner.kind)
         }
     }
@@ -438,21 +438,18 @@ impl<B: MutantConfig> Lead<B> {
 
     /// Completes the node with the winner's answer, or else with all distinct answers, and cancels the unfinished
     /// members.
-    fn select_result(&mut self, shaped: &EnsembleNode<'_>, winner: Option<&EnsembleMember>, why: String) {
-        let open = shaped
-            .members
-            .iter()
-            .filter(|member| member.state == Attempt::Open);
-        let grace = shaped.node.width.as_ref().and_then(|width| width.grace);
+    fn select_result(&mut self, node: &EnsembleNode<'_>, winner: Option<&EnsembleMember>, why: String) {
+        let open = node.members.iter().filter(|member| member.state == Attempt::Open);
+        let grace = node.node.width.as_ref().and_then(|width| width.grace);
         self.cancel_parts(
             open.map(|member| member.index).collect(),
             grace.map_or(GRACE_MS, |grace| grace.0),
             &why,
         );
         let output = winner.and_then(|winner| self.journal.job.outputs_of(winner.index).pop());
-        let output = output.or_else(|| shaped.distinct.as_ref().map(Blob::digest));
-        self.journal.outbox.blobs.extend(shaped.distinct.clone());
-        let groups = shaped.groups();
+        let output = output.or_else(|| node.distinct.as_ref().map(Blob::digest));
+        self.journal.outbox.blobs.extend(node.distinct.clone());
+        let groups = node.groups();
         let distinct = groups
             .iter()
             .map(|group| group.iter().map(|member| member.task_id).collect())
@@ -462,7 +459,7 @@ impl<B: MutantConfig> Lead<B> {
             distinct,
             why,
         });
-        if let Some(task_id) = self.close_ensemble(shaped.index) {
+        if let Some(task_id) = self.close_ensemble(node.index) {
             self.journal.emit(JobEvent::ResultSelected { task_id, selection });
             self.journal.emit(JobEvent::TaskSucceeded {
                 task_id,
@@ -474,8 +471,8 @@ impl<B: MutantConfig> Lead<B> {
     }
 
     /// Fails the node with the reason of its first failed member.
-    fn fail_ensemble(&mut self, shaped: &EnsembleNode<'_>) {
-        let first = shaped
+    fn fail_ensemble(&mut self, node: &EnsembleNode<'_>) {
+        let first = node
             .members
             .iter()
             .find(|member| self.progress().has_failed(member.task_id));
@@ -486,7 +483,7 @@ impl<B: MutantConfig> Lead<B> {
             ),
             |first| self.progress().first_failure(first.index),
         );
-        if let Some(task_id) = self.close_ensemble(shaped.index) {
+        if let Some(task_id) = self.close_ensemble(node.index) {
             let detail = format!("no attempt succeeded: {detail}");
             self.journal.emit(JobEvent::TaskFailed {
                 task_id,

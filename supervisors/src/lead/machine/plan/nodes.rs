@@ -49,8 +49,8 @@ impl<B: MutantConfig> Lead<B> {
             let candidates: Vec<usize> = (0..self.journal.job.nodes.len())
                 .filter(|index| !self.progress().has_launched(*index))
                 .collect();
-            let begun = candidates.into_iter().filter(|index| self.launch(*index)).count();
-            if begun == 0 {
+            let started = candidates.into_iter().filter(|index| self.launch(*index)).count();
+            if started == 0 {
                 return self.drop_listing_if_unused();
             }
         }
@@ -253,20 +253,20 @@ impl<B: MutantConfig> Lead<B> {
     }
 
     /// Returns the result of a node's input query. If there is none yet, requests it unless it is already in flight.
-    pub(crate) fn poll_input_query(&mut self, reading: NodeInputQuery) -> Option<NodeInputs> {
-        let node = reading.node;
+    pub(crate) fn poll_input_query(&mut self, query: NodeInputQuery) -> Option<NodeInputs> {
+        let node = query.node;
         match self.inputs.queries.get(&node) {
-            Some(InputQueryState::Done(asked, found)) if *asked == reading => {
+            Some(InputQueryState::Done(asked, found)) if *asked == query => {
                 let found = found.clone();
                 self.inputs.queries.remove(&node);
                 Some(found)
             }
-            Some(InputQueryState::Requested(asked)) if *asked == reading => None,
+            Some(InputQueryState::Requested(asked)) if *asked == query => None,
             _ => {
                 self.inputs
                     .queries
-                    .insert(node, InputQueryState::Requested(reading.clone()));
-                self.journal.defer(LeadAction::QueryInputs(Box::new(reading)));
+                    .insert(node, InputQueryState::Requested(query.clone()));
+                self.journal.defer(LeadAction::QueryInputs(Box::new(query)));
                 None
             }
         }
@@ -274,10 +274,10 @@ impl<B: MutantConfig> Lead<B> {
 
     pub(crate) fn on_inputs_queried(
         &mut self,
-        reading: NodeInputQuery,
+        query: NodeInputQuery,
         found: Result<NodeInputs, AgentFailure>,
     ) {
-        let is_asked = matches!(self.inputs.queries.get(&reading.node), Some(InputQueryState::Requested(asked)) if *asked == reading);
+        let is_asked = matches!(self.inputs.queries.get(&query.node), Some(InputQueryState::Requested(asked)) if *asked == query);
         if !is_asked {
             return;
         }
@@ -285,11 +285,11 @@ impl<B: MutantConfig> Lead<B> {
             Ok(found) => {
                 self.inputs
                     .queries
-                    .insert(reading.node, InputQueryState::Done(reading, found));
+                    .insert(query.node, InputQueryState::Done(query, found));
                 self.advance_nodes();
             }
             Err(failure) => {
-                self.inputs.queries.remove(&reading.node);
+                self.inputs.queries.remove(&query.node);
                 self.pause(failure.reason, failure.detail);
             }
         }

@@ -50,11 +50,11 @@ impl PlanRequest {
 impl PlanProposal {
     /// Validates and expands the plan.
     pub fn validate(self) -> LeadInput {
-        let flaws = planner::validate(&self.plan, &self.spec, &self.roles, self.documents);
+        let violations = planner::validate(&self.plan, &self.spec, &self.roles, self.documents);
         LeadInput::PlanValidated {
             plan: planner::expand(&self.plan, self.roles.bundle()).0,
             author: self.author,
-            reasons: PlanViolation::reasons(&flaws),
+            reasons: PlanViolation::reasons(&violations),
         }
     }
 }

@@ -146,10 +146,10 @@ impl<B: MutantConfig> Lead<B> {
         let spec = self.journal.job.spec.as_ref()?;
         let role = author_of(&self.journal.job, key.task_id).and_then(|name| self.roles.get(name));
         let level = degradation_of(&self.journal.job, key.task_id);
-        let usual = || default_model(spec, role.map(|role| &*role.spec), level);
+        let default = || default_model(spec, role.map(|role| &*role.spec), level);
         let chosen =
             routed_model(&self.journal.job, key).filter(|_| !self.mutants.enabled().forgets_escalation);
-        let model = chosen.unwrap_or_else(usual);
+        let model = chosen.unwrap_or_else(default);
         if *model == spec.model {
             return Some(Arc::clone(spec));
         }

@@ -103,8 +103,8 @@ pub(crate) fn routed_model(job: &JobState, key: AgentKey) -> Option<&ModelName> 
     let pinned = job.node_of(key.task_id).and_then(|(_, node)| pinned_model(node));
     let chosen = pinned.or_else(|| receipt?.model.as_ref());
     chosen.or_else(|| {
-        let refused = job.tasks.get(&key.task_id)?.refused_tiers.last();
-        refused.map(|refused| &refused.escalation.to)
+        let rejected = job.tasks.get(&key.task_id)?.refused_tiers.last();
+        rejected.map(|rejected| &rejected.escalation.to)
     })
 }
 

@@ -43,13 +43,13 @@ impl<B: MutantConfig> Lead<B> {
             BudgetFit::Exceeds(dimension) => return self.reject_reservation(from, step_id, dimension),
         }
         let mut reserved = self.reserve(from, wanted, amount);
-        if reserved.is_err_and(|refusal| !self.may_wait(from, refusal)) {
+        if reserved.is_err_and(|rejection| !self.may_wait(from, rejection)) {
             let lowered = self.subplan_budgets().fit_job(Reservation { amount, ..wanted });
             reserved = self.reserve(from, wanted, lowered);
         }
         match reserved {
             Ok(()) => {}
-            Err(refusal) if self.may_wait(from, refusal) => self.budget_waiters.push_back((from, wanted)),
+            Err(rejection) if self.may_wait(from, rejection) => self.budget_waiters.push_back((from, wanted)),
             Err(BudgetExceeded { dimension, owner }) => {
                 self.reject_reservation(from, step_id, dimension);
                 if owner == LimitOwner::Job {
@@ -125,8 +125,9 @@ impl<B: MutantConfig> Lead<B> {
     }
 
     /// Whether a rejected reservation may fit once other steps have ended.
-    fn may_wait(&self, from: AgentKey, refusal: BudgetExceeded) -> bool {
-        refusal.owner == LimitOwner::Job && self.subplan_budgets().may_be_released(from, refusal.dimension)
+    fn may_wait(&self, from: AgentKey, rejection: BudgetExceeded) -> bool {
+        rejection.owner == LimitOwner::Job
+            && self.subplan_budgets().may_be_released(from, rejection.dimension)
     }
 
     fn reject_reservation(&mut self, from: AgentKey, step_id: StepId, dimension: Dimension) {
@@ -185,14 +186,14 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Records that a budget limit was reached, and pauses the job with its partial result. `refused` is the rejected
+    /// Records that a budget limit was reached, and pauses the job with its partial result. `rejected` is the rejected
     /// task and the minimum amount that it needs.
-    pub(crate) fn pause_at_limit(&mut self, refused: Option<(TaskId, Amount)>, dimension: Dimension) {
+    pub(crate) fn pause_at_limit(&mut self, rejected: Option<(TaskId, Amount)>, dimension: Dimension) {
         if self.state != LeadState::Working {
             return;
         }
-        let task_id = refused.map(|(task_id, _)| task_id);
-        let need = match refused.filter(|_| dimension == Dimension::Usd) {
+        let task_id = rejected.map(|(task_id, _)| task_id);
+        let need = match rejected.filter(|_| dimension == Dimension::Usd) {
             Some((_, least)) => format!(": the next call must reserve at least {}", Usd(least.usd_micro)),
             None => String::new(),
         };

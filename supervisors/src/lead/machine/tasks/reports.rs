@@ -101,7 +101,7 @@ impl<B: MutantConfig> Lead<B> {
             AgentEvent::InputsChanged { paths } => self.on_inputs_changed(from, &paths),
             AgentEvent::FallsBack { from: model, to } => self.fall_back(from, model, to),
             AgentEvent::Failed { failure } => self.on_failed(from, failure),
-            AgentEvent::Blocked(obstacle) => self.on_blocked(from, obstacle),
+            AgentEvent::Blocked(blocker) => self.on_blocked(from, blocker),
         }
     }
 

@@ -100,13 +100,13 @@ fn proposes(roles: &Roles, node: &PlanNode) -> bool {
 pub(crate) fn change_to_propose(job: &JobState, by: TaskId, owner: TaskId) -> Option<ProposedChange> {
     let (_, node) = job.node_of(by)?;
     let written = job.tasks.get(&owner)?;
-    let refused = job.tasks.get(&by)?.rejected().last();
+    let rejected = job.tasks.get(&by)?.rejected().last();
     let is_own = |version: &&Arc<ArtifactVersion>| {
         let change = version.change.as_ref();
         change.is_some_and(|change| change.by == by)
     };
     let own = written.current_versions().iter().rfind(is_own);
-    let base = refused.and_then(|review| review.merged_with);
+    let base = rejected.and_then(|review| review.merged_with);
     let base = base.or(own.map(|version| version.body));
     let base = base.or(match node.part.as_deref() {
         Some(NodePurpose::Subtask { base, .. }) => *base,

@@ -165,7 +165,7 @@ impl<B: MutantConfig> Lead<B> {
         call_id: ToolCallId,
         call: LeadCall,
     ) -> Result<(WaitRequest, Option<u64>), String> {
-        let or = |given: Option<Seconds>, usual: u64| given.map_or(usual, |given| given.ms);
+        let or = |given: Option<Seconds>, default: u64| given.map_or(default, |given| given.ms);
         let wait = |given| Some(or(given, WAIT_MS));
         Ok(match call {
             LeadCall::Delegate {

@@ -138,15 +138,11 @@ impl ClaimedJob {
 }
 
 /// Holds the trial slot until the suspect makes progress or stops, for at most [`TRIAL_MAX`].
-async fn hold_trial_slot(
-    shared: &JobServiceInner,
-    job_id: JobId,
-    trial: Option<(OwnedSemaphorePermit, u64)>,
-) {
+async fn hold_trial_slot(inner: &JobServiceInner, job_id: JobId, trial: Option<(OwnedSemaphorePermit, u64)>) {
     let Some((slot, before)) = trial else { return };
     let clearing = async {
-        while shared.node.is_leading(job_id)
-            && shared
+        while inner.node.is_leading(job_id)
+            && inner
                 .node
                 .row(job_id)
                 .await
@@ -158,5 +154,5 @@ async fn hold_trial_slot(
     // After the timeout the job is still a suspect, but the next one may run alongside it.
     let _ = timeout(TRIAL_MAX, clearing).await;
     drop(slot);
-    shared.claim_wakeup.notify_one();
+    inner.claim_wakeup.notify_one();
 }

@@ -22,15 +22,15 @@ const GRACE_LEASES: u32 = 4;
 type Deadlines = BTreeMap<Resources, Duration>;
 
 /// Checks for stranded jobs once per lease period, until the node stops.
-pub(in crate::services::jobs) async fn watch(shared: Arc<JobServiceInner>) {
-    let lease = Duration::from_millis(shared.cluster.card().lease_ms);
+pub(in crate::services::jobs) async fn watch(inner: Arc<JobServiceInner>) {
+    let lease = Duration::from_millis(inner.cluster.card().lease_ms);
     let mut deadlines = Deadlines::new();
     let mut next = Duration::ZERO;
-    while !shared.node.has_ended() {
+    while !inner.node.has_ended() {
         sleep(TICK).await;
-        if shared.clock.mono() >= next {
-            next = shared.clock.mono() + lease;
-            match check_round(&shared, &std::mem::take(&mut deadlines), lease).await {
+        if inner.clock.mono() >= next {
+            next = inner.clock.mono() + lease;
+            match check_round(&inner, &std::mem::take(&mut deadlines), lease).await {
                 Ok(current) => deadlines = current,
                 Err(problem) => debug!(%problem, "cannot look for jobs that no node can run"),
             }
@@ -39,24 +39,24 @@ pub(in crate::services::jobs) async fn watch(shared: Arc<JobServiceInner>) {
 }
 
 async fn check_round(
-    shared: &JobServiceInner,
+    inner: &JobServiceInner,
     earlier: &Deadlines,
     lease: Duration,
 ) -> Result<Deadlines, UserError> {
-    let cluster = &shared.cluster;
+    let cluster = &inner.cluster;
     let mut deadlines = Deadlines::new();
-    let now = shared.clock.now();
+    let now = inner.clock.now();
     let is_any_due = cluster.polls().borrow().next_wake.is_some_and(|at| at <= now);
     if !is_any_due || !cluster.is_leader() || !cluster.is_lease_valid() {
         return Ok(deadlines);
     }
     let unclaimed = cluster.coordinator().unclaimed(now).await?;
-    let later = shared.clock.mono() + lease * GRACE_LEASES;
-    for needs in unmet_by_all_nodes(shared, unclaimed.keys(), lease).await? {
+    let later = inner.clock.mono() + lease * GRACE_LEASES;
+    for needs in unmet_by_all_nodes(inner, unclaimed.keys(), lease).await? {
         let mut at = earlier.get(needs).copied().unwrap_or(later);
-        if at <= shared.clock.mono() {
+        if at <= inner.clock.mono() {
             for row in cluster.coordinator().unclaimed_with(needs.clone(), now).await? {
-                if let Err(problem) = pause(shared, &row).await {
+                if let Err(problem) = pause(inner, &row).await {
                     warn!(job_id = %row.job_id, %problem, "cannot pause a job that no node can run");
                 }
             }
@@ -70,25 +70,25 @@ async fn check_round(
 
 /// Returns the sets of needs that no node meets. Cards list no paths, so the nodes that might have one are queried.
 async fn unmet_by_all_nodes<'a>(
-    shared: &JobServiceInner,
+    inner: &JobServiceInner,
     sets: impl Iterator<Item = &'a Resources>,
     patience: Duration,
 ) -> Result<BTreeSet<&'a Resources>, UserError> {
     let mut lacking = BTreeSet::new();
     let mut candidates = BTreeMap::<_, Vec<_>>::new();
     for needs in sets {
-        if is_lacking(shared, needs).await? {
+        if is_lacking(inner, needs).await? {
             lacking.insert(needs);
             let mut listed = without_markers(needs);
             listed.retain(|need| !need.starts_with("path:") && !need.starts_with("script:/"));
-            for node_id in shared.peers_with(&listed) {
+            for node_id in inner.peers_with(&listed) {
                 candidates.entry(node_id).or_default().push(needs);
             }
         }
     }
     for (node_id, sets) in candidates {
         let asked: Resources = sets.iter().copied().flat_map(without_markers).collect();
-        let reply = timeout(patience, shared.cluster.request(node_id, peers::UNMET, &asked)).await;
+        let reply = timeout(patience, inner.cluster.request(node_id, peers::UNMET, &asked)).await;
         let unmet = reply.ok().and_then(Result::ok).unwrap_or_else(|| {
             warn!(%node_id, "the node has not said whether it has the paths of unclaimed jobs; assuming that it has");
             Resources::new()
@@ -109,36 +109,36 @@ fn without_markers(needs: &Resources) -> Resources {
 }
 
 /// Whether a job needs something that neither this node nor any card offers. Always false while this node drains.
-async fn is_lacking(shared: &JobServiceInner, needs: &Resources) -> Result<bool, UserError> {
-    Ok(!shared.slots.is_closed()
-        && !shared
+async fn is_lacking(inner: &JobServiceInner, needs: &Resources) -> Result<bool, UserError> {
+    Ok(!inner.slots.is_closed()
+        && !inner
             .needs_missing_in_cluster(&without_markers(needs))
             .await?
             .is_empty())
 }
 
 /// Pauses an unclaimed job, unless it is already paused as stranded.
-async fn pause(shared: &JobServiceInner, listed: &Assignment) -> Result<(), UserError> {
+async fn pause(inner: &JobServiceInner, listed: &Assignment) -> Result<(), UserError> {
     let job_id = listed.job_id;
-    let is_new = |job: &JobRow| shared.is_due(job) && job.detail.as_deref() != Some(STRANDED);
-    let _turn = shared.lock_job(job_id).await;
-    if shared.node.is_leading(job_id)
-        || !is_new(&shared.node.row(job_id).await?)
-        || !is_lacking(shared, &listed.needs).await?
+    let is_new = |job: &JobRow| inner.is_due(job) && job.detail.as_deref() != Some(STRANDED);
+    let _turn = inner.lock_job(job_id).await;
+    if inner.node.is_leading(job_id)
+        || !is_new(&inner.node.row(job_id).await?)
+        || !is_lacking(inner, &listed.needs).await?
     {
         return Ok(());
     }
-    let mut row = shared.acquire(job_id, &listed.tenant).await?;
+    let mut row = inner.acquire(job_id, &listed.tenant).await?;
     // Another node may have changed the job before this one acquired it.
-    if !shared.node.row(job_id).await.is_ok_and(|job| is_new(&job)) {
-        shared
+    if !inner.node.row(job_id).await.is_ok_and(|job| is_new(&job)) {
+        inner
             .release(job_id, &listed.tenant, HeldJobPolicy::MayResume)
             .await;
         return Ok(());
     }
-    let paused = shared.node.interrupt(job_id, STRANDED).await;
+    let paused = inner.node.interrupt(job_id, STRANDED).await;
     row.owner = None;
     row.wake_at = listed.wake_at;
-    shared.assign(row).await;
+    inner.assign(row).await;
     paused
 }

@@ -53,8 +53,8 @@ impl ComparisonSummaryBuilder {
             JobEvent::SignalExposed { task_id, receipt } => self.apply_receipt(*task_id, receipt),
             JobEvent::ArtifactReviewed { task_id, review } => {
                 let node = self.state.node_of(*task_id).map(|(_, node)| node.id.clone());
-                let [accepted, refused] = self.verdicts.entry(node.unwrap_or_default()).or_default();
-                let count = if review.accepted() { accepted } else { refused };
+                let [accepted, rejected] = self.verdicts.entry(node.unwrap_or_default()).or_default();
+                let count = if review.accepted() { accepted } else { rejected };
                 *count += 1;
             }
             _ => {}

@@ -247,8 +247,8 @@ impl WhyFacts {
         }
     }
 
-    fn start_blocker_reason(&self, room: &StartBlocker) -> Reason {
-        let (text, remedy) = match room {
+    fn start_blocker_reason(&self, blocker: &StartBlocker) -> Reason {
+        let (text, remedy) = match blocker {
             StartBlocker::TenantLimit(jobs) => (
                 format!(
                     "queued for a job slot: the tenant has reached its limit of {} at once",

@@ -74,9 +74,9 @@ pub(super) struct TokenRejection {
 }
 
 impl From<TokenRejectionKind> for TokenRejection {
-    fn from(refusal: TokenRejectionKind) -> Self {
+    fn from(rejection: TokenRejectionKind) -> Self {
         Self {
-            kind: refusal,
+            kind: rejection,
             detail: None,
         }
     }

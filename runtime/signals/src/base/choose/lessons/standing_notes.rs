@@ -97,8 +97,8 @@ impl LessonSelector<'_> {
             self.choice.considered[note.index].verdict = SelectionDecision::BelowZero;
             return None;
         }
-        let usual = 1.0 - self.failure_rate(ScopeId::of(self.query.scope));
-        let least = SUCCESS_MIN.max(usual - SUSPICIOUS_MARGIN);
+        let default = 1.0 - self.failure_rate(ScopeId::of(self.query.scope));
+        let least = SUCCESS_MIN.max(default - SUSPICIOUS_MARGIN);
         let is_suspect = contrast.recent.n >= RECENT_RUNS_MIN && contrast.recent.mean() < Some(least);
         let withheld = contrast.withheld_share(f64::from(is_suspect), 0.0, params);
         Some(LessonCandidate {

@@ -61,9 +61,9 @@ fn verify_rows(conn: &Connection) -> rusqlite::Result<AuditLogReport> {
     ChainVerifier::verify_unchained(query.query_map([], parse_entry)?)
 }
 
-fn unusable_report(flaw: String) -> AuditLogReport {
+fn unusable_report(error: String) -> AuditLogReport {
     AuditLogReport {
-        flaws: vec![flaw],
+        flaws: vec![error],
         ..AuditLogReport::default()
     }
 }
