@@ -405,7 +405,7 @@ impl Gate {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 impl Gate {
     pub fn turns(&self, clock: Arc<dyn Clock>) -> Arc<SlotScheduler> {

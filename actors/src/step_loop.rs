@@ -5,6 +5,14 @@
 //! outside the machine ([`RequestBuilder`]), so that workers, critics and the simulator can share it. A resumed agent replays its
 //! recorded steps and continues after them; a recorded call is never repeated.
 //!
+//! ```text
+//! Reserving --Granted--> Executing --final answer--> Concluding --InvalidAnswer--> Reserving
+//!     |                   ^  |  |
+//!     | Denied    Durable |  |  +--stalled--> Ended
+//!     v                   |  v Replied or ToolEnded
+//!   Ended                Recording
+//! ```
+//!
 //! A step's outcome and the next step's reservation are emitted together and share one journal frame, so n steps wait
 //! for n syncs instead of 2n. A separate frame records that a request is being sent; it is written while the request
 //! waits for a slot.
@@ -121,7 +129,6 @@ pub enum LoopInput {
     Granted(StepId),
     /// The step's reservation was denied.
     Denied(StepId, Dimension),
-    /// The model replied.
     Replied(StepId, Arc<ModelReply>),
     /// The tool call finished, successfully or not.
     ToolEnded(StepId, Arc<ToolOutput>),
@@ -136,7 +143,6 @@ pub enum LoopInput {
 pub enum LoopAction {
     /// Reserve the step's worst-case cost.
     Reserve(StepId, StepAction),
-    /// Execute the step.
     Execute(StepId, StepAction),
     /// Record the step's outcome, then proceed with its `next` action.
     Record(Box<CompletedStep>),

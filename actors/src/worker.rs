@@ -80,7 +80,6 @@ pub const PERSON_AUTHOR: &str = "person";
 #[derive(Debug, Clone)]
 pub struct WorkerTask {
     pub spec: Arc<JobSpec>,
-    /// The task's plan node.
     pub node: Arc<PlanNode>,
     pub task_id: TaskId,
     /// The degradation level at which the task runs.

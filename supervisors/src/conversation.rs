@@ -162,7 +162,8 @@ pub struct ConversationState {
     /// The state of recovery from content filter rejections.
     #[serde(default, skip_serializing_if = "FilterState::is_clear")]
     filter: FilterState,
-    /// The sequence number of the entry that started the last turn that succeeded without being stopped.
+    /// The sequence number of the first entry of the last completed turn. A turn is completed if it succeeded and was
+    /// not stopped.
     #[serde(default)]
     pub last_completed: u64,
 }

@@ -872,7 +872,7 @@ fn defect(message: impl Into<String>) -> UserError {
     UserError::new(&codes::DEFECT, message.into())
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 impl Node {
     pub async fn set_aside(&self, job_id: JobId, why: String) -> Result<(), UserError> {

@@ -4,7 +4,7 @@ Usage: rust_paths.py             prints the paths of the checkout in the current
        rust_paths.py LIST...     fails if a path in one of these lists is gone
 
 It reads rustdoc's JSON, which follows re-exports and sees what macros define. rustdoc is given the libraries of `cargo build`,
-because `cargo doc` would check every dependency again.
+because `cargo doc` would check every dependency again. A broken link in these crates' documentation fails too.
 """
 
 import functools
@@ -64,7 +64,8 @@ class Workspace:
             library["target"]["src_path"],
             f"--crate-name={name}",
             "--edition=2024",
-            "--cap-lints=allow",
+            "--allow=warnings",
+            "--deny=rustdoc::broken_intra_doc_links",
         ]
         for dependency in self.dependencies[found[0]]:
             if dependency["pkg"] in self.libraries:

@@ -85,16 +85,21 @@ type Reply<T> = RpcReplyPort<Result<T, KnowledgeError>>;
 /// The messages that the knowledge actor handles.
 enum KnowledgeMessage {
     /// Serves a recall, or records the outcome of a run.
-    Run { request: RunRequest },
+    Run {
+        request: RunRequest,
+    },
     /// Takes a snapshot of the knowledge base for a job.
     TakeSnapshot {
         job_id: JobId,
         reply: Reply<SnapshotRef>,
     },
-    /// Releases a job's snapshot.
-    ReleaseSnapshot { job_id: JobId },
+    ReleaseSnapshot {
+        job_id: JobId,
+    },
     /// Lists the jobs that have a snapshot.
-    GetSnapshotJobs { reply: Reply<Vec<JobId>> },
+    GetSnapshotJobs {
+        reply: Reply<Vec<JobId>>,
+    },
     /// Merges facts from the archive.
     Restore {
         facts: Vec<SignedFact>,
@@ -115,7 +120,9 @@ enum KnowledgeMessage {
         reply: Reply<()>,
     },
     /// Lists the erased signals.
-    GetErased { reply: Reply<ErasedSignals> },
+    GetErased {
+        reply: Reply<ErasedSignals>,
+    },
     /// Revokes signals.
     Revoke {
         what: Revocation,
@@ -153,11 +160,15 @@ enum KnowledgeMessage {
         reply: Reply<Vec<TrackRecord>>,
     },
     /// A request from an external agent, or a curation change.
-    External { message: ExternalMessage },
+    External {
+        message: ExternalMessage,
+    },
     /// One step in withdrawing a bundle version.
     Withdrawal(WithdrawalMessage),
     /// An input for replication.
-    Gossip { input: GossipInput },
+    Gossip {
+        input: GossipInput,
+    },
     /// Internal: the node has joined a fleet.
     FleetJoined,
     /// Internal: a receipt lookup in the store has finished.
@@ -179,7 +190,9 @@ enum KnowledgeMessage {
     /// Internal: the maintenance timer has fired.
     Tick,
     /// Internal: a survey has finished.
-    SurveyFinished { surveyed: Box<SurveyResult> },
+    SurveyFinished {
+        surveyed: Box<SurveyResult>,
+    },
 }
 
 struct KnowledgeActor;

@@ -38,7 +38,8 @@ pub(super) struct SurveyResult {
 }
 
 impl MaintenanceSchedule {
-    /// Returns the tick at which work that ran for `took` may run again.
+    /// Returns the tick at which work that ran for `took` may run again, so that it uses at most `1 / share` of one
+    /// core.
     pub(super) fn next_due(&self, took: Duration, share: u128) -> u64 {
         let pause = took.as_nanos() * share / TICK.as_nanos();
         self.now

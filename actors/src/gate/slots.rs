@@ -243,7 +243,7 @@ impl SlotScheduler {
         let place = self
             .acquire_call(origin, Callee::Provider(model.provider()))
             .await;
-        // A model has a queue only if its requests wait in one.
+        // Queues are created on demand. If the model has none, there is nowhere to charge the provider time.
         let line = self.model_queues().by_model.get(model).cloned();
         (
             place,

@@ -200,7 +200,8 @@ impl Process for Listener {
     }
 
     fn complaint(&mut self) -> String {
-        // This is only called when the task ends, so the relay can release its lock on the program.
+        // Drop the relay to release its lock on the program. This is safe, because this method is only called when the
+        // task ends.
         self.relay = Box::pin(pending());
         let program = self.program.as_ref().and_then(|program| program.try_lock().ok());
         program.map(|mut program| program.complaint()).unwrap_or_default()

@@ -33,7 +33,6 @@ enum NodeOutputKind<'a> {
     Nothing,
     /// A list to map over.
     List,
-    /// The output of this role.
     Output(&'a RoleSpec),
     /// A person's answer.
     Answer,

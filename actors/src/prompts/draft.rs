@@ -37,7 +37,6 @@ const UNSEEN_DOCUMENTS: &str =
 #[derive(Debug)]
 pub(super) struct PromptPrefix {
     pub(super) order: WorkOrder,
-    /// The system prompt.
     pub(super) system: String,
     /// The first message, with nothing omitted.
     pub(super) first_turn: String,

@@ -127,8 +127,8 @@ impl AgentState {
         }
     }
 
-    /// Starts a call whose references have been resolved. For a provider without an API protocol, it is first
-    /// translated to a question.
+    /// Starts a model call whose references have been resolved. If the provider has no API protocol, the client's
+    /// request is first translated to an [`AskRequest`].
     pub(super) fn on_resolved(
         &mut self,
         resolved: Result<ModelRequest, ResolveRejection>,

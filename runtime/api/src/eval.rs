@@ -312,7 +312,7 @@ fn strip_defaults(value: toml::Value, default: &toml::Value) -> toml::Value {
     toml::Value::Table(shorter.collect())
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 impl Expect {
     pub fn flaw(&self) -> Option<String> {

@@ -186,7 +186,6 @@ impl ApiServer {
     }
 }
 
-/// Returns all routes.
 fn all_routes() -> Vec<Route> {
     let itself = Route::get(
         "/v1/openapi.json",

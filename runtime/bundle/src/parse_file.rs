@@ -80,12 +80,10 @@ pub fn parse<T: DeserializeOwned>(format: FileSyntax, text: &str) -> Result<T, F
     }
 }
 
-/// Parses TOML.
 pub fn parse_toml<T: DeserializeOwned>(text: &str) -> Result<T, FileParseError> {
     decode_toml(text).map_err(|error| with_likely_cause(error, FileSyntax::Toml, text))
 }
 
-/// Parses JSON.
 pub fn parse_json<T: DeserializeOwned>(text: &str) -> Result<T, FileParseError> {
     decode_json(text).map_err(|error| with_likely_cause(error, FileSyntax::Json, text))
 }
@@ -136,7 +134,6 @@ fn json_error(key: &str, error: &serde_json::Error) -> FileParseError {
     FileParseError::at(place, told)
 }
 
-/// Parses YAML.
 pub fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<T, FileParseError> {
     let value: serde_json::Value = serde_saphyr::from_str(text).map_err(|error| {
         let at = error.location();

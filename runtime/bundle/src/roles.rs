@@ -638,7 +638,7 @@ fn planner_spec(version: PromptVersion) -> RoleSpec {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 impl ReadyRole {
     pub const fn is_told(&self) -> bool {

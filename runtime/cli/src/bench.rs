@@ -343,7 +343,7 @@ fn scraped_value(text: &str, name: &str) -> Option<f64> {
     line.rsplit(' ').next()?.parse().ok()
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{MedianEstimate as Middle, SampleSpread as Spread};
 

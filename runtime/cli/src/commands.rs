@@ -1225,7 +1225,7 @@ impl GlobalOptions {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
     CliArguments as Arguments, CliCommand as Command, GlobalOptions as Common, VerdictRating as Verdict,

@@ -261,7 +261,7 @@ pub fn report(code: &Code, [message, remedy]: &[String; 2], json: bool) {
     let _ = writeln!(io::stderr().lock(), "{line}");
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::CommandFailure as Failure;
 

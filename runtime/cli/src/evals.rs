@@ -206,7 +206,7 @@ fn merge_limits(own: &BudgetLimits, others: &BudgetLimits) -> BudgetLimits {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
     BundleComparison as Comparison, BundleWithFiles as KeptBundle, ComparedMetric as Figure,

@@ -191,7 +191,7 @@ fn shell_quote(word: &OsStr) -> String {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::CliInvocation as Call;
 

@@ -424,7 +424,7 @@ fn check_limits(limits: &BudgetLimits) -> Result<(), UserError> {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::finalize_spec as ready;
 

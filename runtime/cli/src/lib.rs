@@ -29,11 +29,12 @@
 //! }
 //! ```
 //!
-//! A [`Runtime`] runs each [`Agent`] as a supervised actor. The calls that it makes through its [`Context`], to a model or a [`Tool`], are
-//! journaled under a budget and a policy, so a [`Job`] continues after a crash without paying or writing twice.
+//! A [`Runtime`] runs each [`Agent`] as a supervised actor. The calls that it makes through its [`Context`], to a model or
+//! a [`Tool`], are journaled under a budget and a policy, so a [`Job`] resumes after a crash without repeating a
+//! recorded call.
 //!
-//! The modules of this crate are the `anthill` command, which [`run`] starts. It may depend on every other crate, and is the only one that
-//! knows the terminal and the exit codes.
+//! [`config`] has the configuration, and [`contracts`] the types of all other operations. [`run`] starts the `anthill`
+//! command, whose modules are hidden from this documentation.
 
 #[doc(hidden)]
 pub mod bench;
@@ -234,7 +235,7 @@ fn panic_error(panic: &(dyn std::any::Any + Send)) -> UserError {
     )
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
     ApprovalVerdict as Verdict, AskRequest as Question, display as words, generated_files as own_output,

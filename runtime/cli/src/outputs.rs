@@ -440,7 +440,7 @@ fn unwritable(data_dir: &Path, error: &io::Error) -> UserError {
     UserError::new(&codes::DATA_NOT_WRITABLE, message)
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::OutputTarget as Target;
 

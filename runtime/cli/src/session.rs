@@ -698,7 +698,7 @@ fn exit_status(row: &JobRow) -> Result<u8, CommandFailure> {
     Err(UserError::new(code, message).into())
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::JobSession as Session;
 

@@ -173,7 +173,7 @@ impl ProgressView {
 
 pub use lines::events as print_events;
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::ProgressView as View;
 

@@ -331,7 +331,7 @@ fn not_writable(target: &Path, error: &io::Error) -> UserError {
     UserError::new(&codes::OUTPUT_NOT_WRITABLE, message)
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{WriteDestination as Written, write_whole as whole};
 

@@ -172,7 +172,7 @@ impl JsonSchema for UserError {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::FaultKind as Fault;
 

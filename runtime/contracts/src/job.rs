@@ -40,7 +40,7 @@ pub mod tool_names;
 pub mod wait;
 pub mod workspace;
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
     blocker as obstacle, degradation as level, explanation as why, extracted_text as extracted,

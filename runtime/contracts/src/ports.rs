@@ -30,6 +30,6 @@ pub mod tool;
 pub mod transport;
 pub mod workspace;
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{idempotency as answers, services as colony};

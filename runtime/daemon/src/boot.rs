@@ -180,7 +180,6 @@ pub fn policy(config: &Config) -> Result<Arc<LivePolicy>, UserError> {
 pub struct NodeDependencies {
     /// The job store.
     pub store: Arc<dyn Store>,
-    /// The knowledge store.
     pub knowledge: Arc<dyn KnowledgeStore>,
     /// The fact archive of the node's cluster, if it has one.
     pub archive: Option<ArchiveClient>,

@@ -520,7 +520,7 @@ pub(crate) fn decode_bundle(body: &Blob) -> Result<Bundle, UserError> {
     Ok(stored::decode_json("a pushed bundle", body.bytes())?)
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::default_bundle as own;
 

@@ -315,7 +315,7 @@ pub fn key_from_environment(variable: &str) -> Option<String> {
     })
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{CronSchedule as Schedule, ServedDirectory as Listed, parse_reachable_address as reachable};
 

@@ -127,7 +127,7 @@ pub fn money(usd_micro: u64) -> String {
     )
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{sanitize_line as name, sanitize_text as harmless};
 

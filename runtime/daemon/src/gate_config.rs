@@ -28,7 +28,6 @@ pub(crate) struct GateComponents {
     pub(crate) holds: Arc<HoldRegistry>,
     /// The scheduler of agent and call slots.
     pub(crate) scheduler: Arc<SlotScheduler>,
-    /// The tenants' budgets.
     pub(crate) budgets: Arc<TenantBudgets>,
     /// The tenants' disk quotas.
     pub(crate) disk: Arc<DiskQuotaTracker>,

@@ -149,7 +149,7 @@ pub fn unreadable(data_dir: &Path, error: &io::Error) -> UserError {
     UserError::new(&codes::DATA_NOT_WRITABLE, message)
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
     exclude_from_inputs as left_out, excluded_paths as known, relative_to_current_dir as from_here,

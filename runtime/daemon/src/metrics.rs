@@ -290,7 +290,7 @@ pub fn log_panic(panic: &PanicHookInfo<'_>) {
     tracing::error!(place, detail, "a component panicked");
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::log_panic as tell_panic;
 

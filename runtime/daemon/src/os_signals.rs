@@ -1,6 +1,6 @@
-//! Handling of the OS signals that stop a process: `SIGINT`, `SIGTERM` and `SIGHUP`. The first starts a graceful
-//! shutdown, and a second requests an immediate exit. A daemon has no terminal, so it follows the convention of
-//! reloading its configuration on `SIGHUP`.
+//! Handling of the OS signals that stop a process: `SIGINT`, `SIGTERM` and `SIGHUP`. The first signal received starts a
+//! graceful shutdown, and a second requests an immediate exit. A daemon has no terminal, so by convention `SIGHUP`
+//! reloads its configuration instead of stopping it.
 
 use std::io;
 

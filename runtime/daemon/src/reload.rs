@@ -39,7 +39,6 @@ pub struct Startup {
     pub config_file: Option<PathBuf>,
     /// The flags that override the file.
     pub overrides: Overrides,
-    /// The handle to the log filter.
     pub log: LogFilterHandle,
 }
 

@@ -285,7 +285,8 @@ async fn listen(
     before_serving: impl FnOnce(),
 ) -> Result<ActiveListeners, UserError> {
     let (listener, socket) = sockets::listen_for_owner(&config.data.dir)?;
-    // The key's location is reported only once, so create it when nothing else can make the start fail.
+    // The admin key's location is reported only once, so create the key only after every other step that can fail the
+    // start.
     let given = keys::admin_key_file();
     let admin_key = context
         .keys

@@ -143,7 +143,7 @@ pub fn describe() {
     crate::metrics::describe();
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::LogFilterHandle as Log;
 

@@ -1,4 +1,5 @@
-//! The file system implementation of the [`InputSources`] port, which reads a job's input documents.
+//! A job's files: the file system implementation of the [`InputSources`] port, and the editable copies of a
+//! [`workspace`].
 //!
 //! Each document is scanned once and then read in segments. A whole file is only in memory during its scan, and scans
 //! run one at a time, so the largest file limits memory use regardless of the number of concurrent readers. Memory

@@ -1,8 +1,8 @@
 //! A node's records of its fleet: members, certificates and revocations, in memory and in the file `members`.
 //!
-//! Certificates and revocations are only ever added. An expired certificate is retained, because facts signed with its
-//! key are still verified. Of consecutive certificates that grant the same rights, only the first and the last are
-//! retained.
+//! Revocations are never removed. An expired certificate is retained, because facts signed with its key are still
+//! verified. A certificate is dropped only if it is redundant: of consecutive certificates that grant the same rights,
+//! only the first and the last are retained.
 //!
 //! A node's description of itself is relayed with its signature. Otherwise one lying node could direct the rest to a
 //! wrong address, and keep two nodes that have lost contact from reconnecting.

@@ -5,6 +5,16 @@
 //! versions do not reveal, such as an entry lost on disk; they are compared when a peer joins, and then once a minute.
 //! Pushing alone would lose facts, pulling alone would delay them, and a single snapshot would block both ends.
 //!
+//! The exchanges with one peer are independent, and any of their messages may be lost:
+//!
+//! ```text
+//! idle --new local facts--> send Push --> idle
+//! idle --tick--> send Pull --Reply--> merge; send Push if the peer lacks facts --> idle
+//!                    ^                  |
+//!                    +--a large Reply --+
+//! idle --repair due--> send Repair --hashes differ--> compare smaller ranges, exchange facts --> idle
+//! ```
+//!
 //! Nodes of a fleet sign their facts. Without keys, as in experiments, the sender is trusted. Message sizes, and bytes
 //! per peer and per origin, are limited, so a slow peer does not affect the others. Invalid input is counted and never
 //! stops the state machine.

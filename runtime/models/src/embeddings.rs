@@ -401,7 +401,7 @@ fn quantize(numbers: &[f64]) -> Result<Vec<i8>, AttemptFailure> {
     Ok(numbers.iter().map(scaled).collect())
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 impl Embeddings {
     pub fn take(&self, server: Arc<EmbeddingsServer>) {

@@ -413,7 +413,7 @@ fn similarity(candidate: &str, model: &ModelName) -> f64 {
     strsim::normalized_damerau_levenshtein(candidate, &model.to_string())
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 impl Registry {
     pub fn news(&self) -> Option<Vec<ProviderNews>> {

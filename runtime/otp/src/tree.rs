@@ -190,7 +190,6 @@ impl SupervisorHandle {
             .await
     }
 
-    /// Counts the children.
     pub async fn count_children(&self, deadline: Duration) -> Result<ChildCounts, MailboxError> {
         self.mailbox
             .call_control(|reply| SupervisorMessage::GetCounts { reply }, deadline)

@@ -154,7 +154,8 @@ impl RolloutMachine {
         let mut earlier = None;
         let share = match rollout.stages.get(trial.stage) {
             Some(RolloutStage::Share(percent)) => Some(f64::from(*percent) / 100.0),
-            // Pair each job of a first-stage tenant with an upper bound on the mean of the earlier jobs.
+            // The tenant stage has no random control group. Pair each candidate job with an upper bound on the mean
+            // harm of those tenants' jobs from before the rollout.
             _ if rollout.of_earlier.jobs >= Rollout::BASELINE_MIN => {
                 before = rollout.of_earlier;
                 earlier = Some(before);

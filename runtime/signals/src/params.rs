@@ -33,7 +33,7 @@ pub struct Params {
     pub drift_second_z: f64,
     /// The z-score needed to start a vote if a sibling signal has recently drifted.
     pub drift_sibling_z: f64,
-    /// The z-score needed to start a vote during the drift alarm.
+    /// The z-score needed to start a vote for a new regime while the drift alarm is raised; see [`Self::alarm_z`].
     pub drift_alarm_z: f64,
     /// The combined z-score of the shortfall in several scopes that raises the drift alarm.
     pub alarm_z: f64,

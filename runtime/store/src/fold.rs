@@ -51,7 +51,8 @@ pub struct JobFold {
     /// One element for each ledger entry.
     calls: Vec<CallMetadata>,
     pending_replies: PendingReplies,
-    /// The warning about the first table that a map reads in chunks.
+    /// The warning that a `map` node reads a table file in chunks instead of by row. Only the first such file is
+    /// reported.
     chunk_warning: Option<String>,
 }
 

@@ -775,7 +775,7 @@ fn spawn<T: Send + 'static>(
     })
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 impl SqliteStore {
     pub async fn projects(&self) -> bool {

@@ -21,7 +21,8 @@ const BYTES_MIN: usize = 4;
 /// Minimum length of a line of a secret. Shorter lines reveal little, and would match unrelated text.
 const LINE_BYTES_MIN: usize = 8;
 
-/// Minimum length for matching with punctuation and white space removed. Shorter values would match unrelated text.
+/// Minimum length of a secret for it to be matched also when punctuation and white space are ignored. Shorter values
+/// would match unrelated text.
 const STRIPPED_BYTES_MIN: usize = 12;
 
 /// Maximum depth of nested escapes that are decoded, such as JSON within a JSON string within a URL.
@@ -329,7 +330,7 @@ fn forms_of(value: &str) -> Vec<Vec<u8>> {
     let bytes = value.as_bytes();
     let mut forms = vec![value.to_owned(), hex(bytes, lower), hex(bytes, upper)];
     if value.len() >= LINE_BYTES_MIN {
-        // Host names are reported in lower case.
+        // A secret that is used in a host name is echoed in lower case, so match that form too.
         forms.push(value.to_ascii_lowercase());
     }
     // In a longer base64 text, a value may start at any of the three offsets in a group. Its first and last characters

@@ -29,7 +29,6 @@ const PAGE_FRAMES: usize = 512;
 pub(crate) struct ForkParent {
     pub(crate) job: JobState,
     receipts: BTreeMap<ReceiptId, Receipt>,
-    /// Maps the parent's task IDs to the fork's.
     tasks: BTreeMap<TaskId, TaskId>,
     /// The parent's tasks that always run live in the fork.
     live: BTreeSet<TaskId>,

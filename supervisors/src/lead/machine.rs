@@ -6,6 +6,18 @@
 //! that occur while both are in flight are batched into the following frame, so a thousand results cost only a few
 //! syncs.
 //!
+//! ```text
+//! New --Begin--> Working --pause, cancel or drain--> Closing --agents gone--> Ended
+//!                 |  ^                                |  |                     ^
+//!                 |  +------ the outage is over ------+  | budget exhausted    |
+//!                 |                                      v                     |
+//!                 +------ the final writer failed --> Composing --result ready-+
+//!                 +------ every task has ended --------------------------------+
+//! ```
+//!
+//! The submodules add methods to the one [`Lead`], by subject: `plan`, `tasks`, `effects`, `teams`, `inputs`,
+//! `learning` and `workspace`. All of them emit their events through `journal`.
+//!
 //! Invariants:
 //!
 //! - At most [`FRAMES_AHEAD_MAX`] appends are in flight, in order.

@@ -28,8 +28,10 @@ pub(super) struct ProviderRetries {
 }
 
 impl ProviderRetries {
-    /// Returns the state after another pause, given the job's total spending. A failed request does not count as a
-    /// step.
+    /// Returns the state after another pause. `spent` is the job's total spending.
+    ///
+    /// The counts restart if the job has completed a step since the last pause, or had no retries left. A failed
+    /// request does not count as a step.
     pub(super) fn after_pause(self, spent: Amount) -> Self {
         let tokens = spent.tokens_in.saturating_add(spent.tokens_out);
         let first = Self {

@@ -35,8 +35,8 @@ impl Node {
         writes_of(&*self.services.store, row, is_interrupted).await
     }
 
-    /// Returns a function that checks whether the job's current run on this node has paused or lost the job. Later runs
-    /// do not affect its result.
+    /// Returns a function that checks whether the job's current run on this node has ended without finishing the job,
+    /// for example by pausing. Later runs do not affect its result.
     pub fn interruption(&self, job_id: JobId) -> Option<Arc<dyn Fn() -> bool + Send + Sync>> {
         Some(self.runs.get(job_id)?.job_progress.interruption())
     }

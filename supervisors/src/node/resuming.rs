@@ -253,7 +253,7 @@ fn invalidation(job: &JobState, task_id: TaskId, because: String) -> Result<Inva
     })
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 impl Node {
     pub async fn tell(&self, job_id: JobId, request: JobRequest) -> Result<bool, UserError> {

@@ -22,8 +22,8 @@ use crate::roles::{CODE_TOOLS, wildcard_exclusions};
 /// The built-in tools that return the contents of files.
 const CONTENT_TOOLS: [&str; 6] = ["bash", "edit_file", "grep", "read_file", "search", "show_changes"];
 
-/// The tools of coding assistants that only run tests or fetch the output of a command. They grant nothing, and a role
-/// with `bash` does not need them.
+/// The tools of coding assistants that only run tests or tasks, or wait for, stop or fetch the output of a command.
+/// They grant nothing, and a role with `bash` does not need them.
 const BASH_HELPER_TOOLS: &str = "bashoutput killbash killshell awaitterminal getterminaloutput gettaskoutput terminallastcommand \
                              runtask runtests testfailure";
 

@@ -89,7 +89,6 @@ impl<'de> Deserialize<'de> for CheckText {
 enum RunnerForm {
     /// `program: [NAME, ARGUMENT..]`, with the program's other settings.
     Program(Program),
-    /// `worker: {..}`.
     Worker(WorkerRun),
     /// `native: NAME`.
     Native(String),

@@ -31,7 +31,6 @@ pub struct CommandLine {
 enum CommandAction {
     Public(Box<CliCommand>),
     BulkApproval(BulkCommand),
-    /// `run --teach`.
     Teach(Box<RunArguments>),
     Demo(DemoArguments),
     Tree(TreeArguments),

@@ -1,6 +1,7 @@
 //! `anthill pause`, `kill`, `resume` and `degrade`: manages a daemon's holds and degradation levels.
 //!
-//! These commands require a daemon. Without one, the only work that starts is what the user has just typed.
+//! These commands require a daemon. Without one there is nothing to hold, because work starts only when the user runs a
+//! command.
 
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::job::degradation::DegradationLevel;

@@ -18,6 +18,6 @@ impl LabelledLines {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::LabelledLines as Fields;

@@ -567,7 +567,7 @@ pub(crate) fn in_dependency_order(plan: &Plan) -> Vec<String> {
     ordered
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{ProgressNote as Note, ProgressTracker as Progress};
 

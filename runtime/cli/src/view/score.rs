@@ -214,7 +214,7 @@ fn mean(sum: ScoreSum) -> Option<MeanScore> {
     })
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{GainUnknownReason as Unknown, MeanScore as Mean, ScoreSource as By};
 

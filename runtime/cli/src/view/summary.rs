@@ -398,7 +398,7 @@ fn abbreviate_list(names: &[String]) -> Vec<String> {
     shown
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::status_label as standing;
 

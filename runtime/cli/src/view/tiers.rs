@@ -83,7 +83,7 @@ pub fn table(tiers: &[TierSummary]) -> comfy_table::Table {
     table
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::summarize as summed;
 

@@ -100,7 +100,7 @@ impl Splice {
 pub enum ContentTrust {
     /// Derived in part from documents or a program, so it may contain anything, including prompt injection.
     External,
-    /// Derived only from the job's own text.
+    /// Derived only from text in the job itself, such as its goal, and not from documents or a program.
     Internal,
 }
 
@@ -175,7 +175,7 @@ pub fn body_of<T: Serialize>(value: &T) -> Vec<u8> {
     body
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{ContentTrust as Trust, ProposedChange as Change};
 

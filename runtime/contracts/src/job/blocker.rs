@@ -116,6 +116,6 @@ impl fmt::Display for Shortfall {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::Blocker as Obstacle;

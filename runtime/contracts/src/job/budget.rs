@@ -410,7 +410,7 @@ impl JsonSchema for Millis {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::BudgetLimits as Limits;
 

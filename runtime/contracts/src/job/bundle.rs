@@ -470,7 +470,7 @@ pub enum CheckSpec {
     Program(Program),
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
     DEPTH_DEFAULT as DEPTH_USUAL, DefaultPlan as UsualPlan, PriorLesson as Prior, RoleRunner as Run,

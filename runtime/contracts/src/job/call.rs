@@ -309,6 +309,6 @@ pub struct CallCounts {
     pub compensated: u64,
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{ApprovalVerdict as Verdict, EffectFinding as Finding, PolicyDecision as Decision};

@@ -62,6 +62,6 @@ pub fn predecessor(link: &Blob) -> Option<Digest> {
     serde_json::from_slice::<After>(link.bytes()).ok()?.after
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::ChainLink as Link;

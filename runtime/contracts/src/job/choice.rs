@@ -136,6 +136,6 @@ pub fn option_of(receipt: &Receipt) -> Option<SignalId> {
     matches!(&exposure.body, SignalBody::Action { schema, .. } if schema == SCHEMA).then_some(exposure.signal)
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{ChoiceSubject as Subject, SubmissionChoice as Choice};

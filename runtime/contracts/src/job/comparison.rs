@@ -117,6 +117,6 @@ impl ComparisonAspect {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{ComparisonAspect as Subject, JobComparison as Comparison};

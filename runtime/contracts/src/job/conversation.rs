@@ -161,6 +161,6 @@ pub struct SendMessage {
     pub text: String,
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::SteeringMessage as Steering;

@@ -93,7 +93,7 @@ impl Coverage {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 impl Coverage {
     pub fn set_aside(&mut self, paths: Vec<String>) {

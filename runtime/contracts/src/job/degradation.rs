@@ -91,7 +91,7 @@ impl JsonSchema for DegradationLevel {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::DegradationLevel as Level;
 

@@ -377,7 +377,7 @@ impl DocumentKind {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{SkippedFile as Skipped, SourceRange as Place};
 

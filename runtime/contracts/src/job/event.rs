@@ -748,7 +748,7 @@ impl Frame {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::RenderedQuestion as Wording;
 

@@ -120,6 +120,6 @@ impl ReasonKind {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{JobExplanation as Why, ReasonKind as Kind};

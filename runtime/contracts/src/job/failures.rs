@@ -97,6 +97,6 @@ pub fn is_clean(status: JobStatus, summary: Option<&FailureSummary>, effects: Ca
     status == JobStatus::Succeeded && summary.is_none() && effects.drafted == 0
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::FailureSummary as Trouble;

@@ -116,6 +116,6 @@ const fn is_change(error: &SourceError) -> bool {
     )
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{changed_paths as changed, ensure_unchanged as demand_unchanged};

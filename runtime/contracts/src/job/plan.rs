@@ -720,7 +720,7 @@ impl MapItem {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
     MapItem as Item, PlanCondition as Condition, ROUNDS_DEFAULT as ROUNDS_USUAL,

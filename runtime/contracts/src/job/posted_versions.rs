@@ -65,6 +65,6 @@ impl PostedVersion {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{JournalCursor as Cursor, PostedVersion as Posted};

@@ -149,8 +149,8 @@ pub enum ProgramMessage {
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct AnsweredRequests {
-    /// The number of model replies that the program had received when it sent its oldest unanswered model call, or the
-    /// total if no call is unanswered. Replies within `requests` are not counted.
+    /// The number of model replies that the program had received before it sent its oldest unanswered model call. If
+    /// all its calls are answered, the total number of replies. Replies within `requests` are not counted.
     pub replies: usize,
     /// The run's `step` and `tool` requests that have a `result`, as they were sent.
     pub requests: Vec<ProgramMessage>,
@@ -577,7 +577,7 @@ impl Objection {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
     AskReply as Reply, AskRequest as Question, HistoryMessage as Earlier, ProgramFailure as Failure,

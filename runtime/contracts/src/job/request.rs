@@ -199,8 +199,8 @@ struct RawRequestRef<'a> {
 }
 
 impl JournaledRequest {
-    /// Serializes a request to JSON for storage, as a delta against `before` if possible. `before` is the digest of the
-    /// previous request's blob, and that request.
+    /// Serializes a request to JSON for storage, as a delta against the previous request if possible. `before` holds
+    /// the previous request's blob digest and the request itself.
     pub fn encode(
         request: &ModelRequest,
         before: Option<(Digest, &ModelRequest)>,
@@ -331,7 +331,7 @@ pub fn shared_turns(one: &ModelRequest, other: &ModelRequest) -> Option<usize> {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{JournaledRequest as KeptRequest, RequestDelta as Addition};
 

@@ -119,7 +119,7 @@ pub enum JobUpdate {
     Ended(JobEnd),
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 impl JobEnd {
     pub fn told_by(job: &JobState) -> Self {

@@ -272,6 +272,6 @@ pub struct ResultSelection {
     pub why: String,
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{NodePurpose as Part, ResultSelection as Selection};

@@ -682,7 +682,7 @@ mod share_text {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 impl JobSpec {
     pub fn usual_model<'a>(&'a self, role: Option<&'a RoleSpec>) -> &'a ModelName {

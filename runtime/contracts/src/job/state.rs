@@ -235,7 +235,6 @@ pub struct TaskState {
     pub versions: ThinVec<Arc<ArtifactVersion>>,
     /// Reviews of the posted versions, in order.
     pub reviews: ThinVec<Review>,
-    /// Digest of the task's output.
     pub output: Option<Digest>,
     /// The earlier job's work that was reused instead of running the task.
     pub reused: Option<Box<Reuse>>,
@@ -1047,7 +1046,7 @@ impl JobState {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
     JobSeed as Beginning, JobTasks as Tasks, PlanNodeStatus as NodeStanding, QuestionState as Question,

@@ -119,7 +119,8 @@ pub struct CallDetails {
     /// The hashes of the ids by which later calls of the model endpoint can refer to the response.
     #[serde(default)]
     pub names: Vec<Digest>,
-    /// The last blobs of the chains that hold parts of the request, which other calls may share.
+    /// The digest of the last link of each [blob chain](super::chain) that stores part of the request. Other calls may
+    /// share these chains.
     #[serde(default)]
     pub chains: Vec<Digest>,
     /// The step's part in a conversation turn.
@@ -160,6 +161,6 @@ impl StepKind {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::StepPhase as Phase;

@@ -295,6 +295,6 @@ impl Batches {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::TableCell as Cell;

@@ -127,6 +127,6 @@ pub fn is_well_formed(name: &str) -> bool {
     crate::id::is_name(name) || is_of_server || name.eq_ignore_ascii_case(SKILL) || !aliased(name).is_empty()
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{full_mcp_tool_name as in_full, mcp_tool_name as of_server};

@@ -126,11 +126,12 @@ pub enum WaitRequest {
         /// The first byte to return.
         offset: usize,
     },
-    /// A change that was made before a restart, and now counts as the caller's.
+    /// An edit or append to a shared artifact that was already made before a restart. It is attributed to the caller
+    /// instead of being repeated.
     EarlierChange {
-        /// The change's key.
+        /// A key derived from the artifact and the change's content, so identical changes share it.
         key: ToolCallId,
-        /// The change's position among the changes with that key.
+        /// The index of this change among the identical changes that share `key`.
         position: usize,
     },
     /// The outcome of a call that the parent job makes. It is granted if the call has had an effect.
@@ -152,6 +153,6 @@ pub struct WaitOutcome {
     pub spent: Amount,
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::WaitRequest as Wanted;

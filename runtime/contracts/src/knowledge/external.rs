@@ -439,7 +439,7 @@ pub(super) fn invalid(name: &str, expected: &str) -> UserError {
     )
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
     AcceptedLesson as Proposed, ExternalRecallStats as Reporting, OutcomeStatus as Counting,

@@ -167,6 +167,6 @@ pub struct RunReport {
     pub version: Option<Digest>,
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{RunTokenUsage as Spent, SnapshotRef as Cut};

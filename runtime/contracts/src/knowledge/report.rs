@@ -610,7 +610,7 @@ impl Rating {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
     AffectedArtifact as ReachedArtifact, AffectedCall as ReachedCall, AffectedTask as ReachedTask,

@@ -550,7 +550,7 @@ pub enum GuardMode {
     Block,
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{FactOrigin as Origin, ScoredOutcome as Outcome, ValueTest as Test};
 

@@ -198,6 +198,6 @@ pub struct CallAudit {
     pub next: Option<String>,
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::OpenCallCounts as OpenCalls;

@@ -287,7 +287,7 @@ pub trait Coordinator: Send + Sync {
     fn forget(&self, id: CommandId) -> StoreFuture<'_, ()>;
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
     AcquisitionOutcome as Acquired, ClusterCommand as Command, ClusterPollResult as Polled,

@@ -267,7 +267,7 @@ pub struct ConversationRow {
     pub user: Option<String>,
     /// The number of its last entry; 0 if it is damaged and cannot be read.
     pub seq: u64,
-    /// The time of that entry.
+    /// The time of the conversation's last entry.
     pub updated_at: Timestamp,
     /// The labels of its job, if it has any.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -63,6 +63,6 @@ pub enum DocumentPart {
     Named(String),
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{DocumentPart as Part, ExtractedText as Extracted};

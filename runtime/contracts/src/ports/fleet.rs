@@ -301,6 +301,6 @@ pub trait FleetControl: Send + Sync {
     fn rotate_authority(&self) -> BoxFuture<'_, Result<RotatedAuthority, UserError>>;
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::PeerRequestHandler as PeerDesk;

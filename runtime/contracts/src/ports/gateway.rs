@@ -91,8 +91,8 @@ pub struct LeaseRequest {
     pub wait_seconds: u64,
     /// Time after its last message or heartbeat at which a lease ends, in seconds: 1 to 300.
     pub lease_seconds: u64,
-    /// The tasks whose handlers are alive in this worker: at most 10 000. If this field is sent, a task with an open
-    /// call is reserved for the worker that holds it for two seconds.
+    /// The tasks whose handlers are still running in this worker: at most 10 000. A task with an open call is reserved
+    /// for two seconds for the worker that lists it here. A request that omits this field ignores such reservations.
     pub holding: Option<BTreeSet<TaskId>>,
 }
 
@@ -223,6 +223,6 @@ pub trait Gateway: Send + Sync {
     fn models(&self) -> Vec<ModelName>;
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{DeclarationOutcome as Declared, LeaseResponse as Leased};

@@ -36,6 +36,6 @@ pub enum GuardDecision {
     Probe(CallObserver),
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::GuardDecision as Ruling;

@@ -87,7 +87,7 @@ pub trait IdempotencyStore: Send + Sync {
     fn forget(&self, key: RequestKey) -> PortFuture<'_, ()>;
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{IdempotencyStore as GivenAnswers, IdempotentResponse as GivenAnswer};
 

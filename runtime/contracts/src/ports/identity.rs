@@ -223,6 +223,6 @@ pub trait KeyControl: Send + Sync {
     fn revoke(&self, id: String) -> BoxFuture<'_, Result<(), UserError>>;
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::CallerRole as Role;

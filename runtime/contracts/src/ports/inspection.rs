@@ -150,6 +150,6 @@ pub struct CitedSource {
     pub text: [String; 3],
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{DaemonActivity as Activity, SpendingReport as Spending};

@@ -45,7 +45,6 @@ pub struct McpServer {
 pub struct McpOAuth {
     /// A registered client, or the URL of a client's metadata. Without one, a login registers a client.
     pub client_id: Option<String>,
-    /// That client's secret.
     pub client_secret: Option<String>,
     /// Whether the client uses the client credentials grant, which needs no user login.
     pub client_credentials: bool,

@@ -60,7 +60,7 @@ pub struct ModelRequest {
     /// Reasoning effort, temperature and tool choice.
     #[serde(default, skip_serializing_if = "ModelSettings::is_empty")]
     pub settings: ModelSettings,
-    /// The request of a client of the model endpoint, which replaces the prompt, the tools and the schema.
+    /// The original request of a model endpoint client. If set, it is sent instead of the prompt, tools and schema.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raw: Option<Arc<RawRequest>>,
     /// Hints about how the request relates to others. Never recorded.
@@ -600,7 +600,7 @@ pub struct ModelDelay {
     pub until: Option<Timestamp>,
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
     ImmediateScheduler as AtOnce, ModelProvider as Provider, ModelSimulator as Answerer,

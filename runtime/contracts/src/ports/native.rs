@@ -24,7 +24,6 @@ use crate::ports::sources::InputSources;
 pub struct TaskView {
     /// The job's specification.
     pub spec: Arc<JobSpec>,
-    /// The task's plan node.
     pub node: Arc<PlanNode>,
     /// The task's item, if its node maps over a list.
     pub item: Option<Arc<MapItem>>,
@@ -293,7 +292,7 @@ pub struct NativeNames {
     pub roles: BTreeSet<&'static str>,
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
     CheckVerdict as Verdict, NativeCheck as Check, PromptMaterial as Material, PromptPiece as Piece,

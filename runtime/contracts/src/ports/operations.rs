@@ -510,7 +510,7 @@ pub trait MaintenanceControl: Send + Sync {
     ) -> BoxFuture<'_, Result<Vec<AuditEntry>, UserError>>;
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
     DaemonHealth as Health, FinalizeOutcome as Finalized, MaintenanceControl as Upkeep,

@@ -57,7 +57,6 @@ impl CallFacts<'_> {
 /// A policy decision with its reasons.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PolicyRuling {
-    /// The decision.
     pub decision: PolicyDecision,
     /// Names of the deciding rules, separated by commas; `None` if a default applied.
     pub rule: Option<String>,

@@ -57,7 +57,7 @@ pub struct Permits {
     pub network: Network,
     /// Additional files and directories that it may read, as absolute paths.
     pub read: Vec<PathBuf>,
-    /// Directories that it may read and change, as absolute paths. Only an MCP server can have them.
+    /// Directories that the program may read and modify, as absolute paths. Allowed only for MCP servers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub write: Vec<PathBuf>,
     /// Maximum memory, in MiB.
@@ -348,7 +348,7 @@ pub fn summarize_stderr(complaint: &str) -> String {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
     ProcessEvent as Heard, ProgramInput as Told, ProgramIoFormat as Speech, summarize_stderr as essence,

@@ -262,7 +262,7 @@ pub struct Rollout {
     pub stage: usize,
     /// Number of the candidate's jobs that have ended in this stage.
     pub stage_jobs: u32,
-    /// Number of ended jobs at which the next stage starts.
+    /// Number of the candidate's jobs that must end in this stage before the rollout can advance automatically.
     pub stage_jobs_needed: u32,
     /// Percentage by which the candidate's cost per success may exceed the stable version's.
     pub cost_tolerance_percent: u32,
@@ -451,7 +451,7 @@ pub trait RolloutControl: Send + Sync {
     fn shadow_report(&self, bundle: String) -> RolloutFuture<'_, ShadowReport>;
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
     RollbackEvidence as Evidence, RollbackTrigger as Trigger, RolloutStage as Stage, RolloutTally as Tally,

@@ -72,7 +72,6 @@ pub const PAGE_ROWS_MAX: usize = 1000;
 /// The services available to one caller. Clones are bound to the same caller.
 #[derive(Clone)]
 pub struct CallerServices {
-    /// Reads jobs.
     pub jobs: Arc<dyn JobReads>,
     /// Submits, resumes, cancels and rates jobs.
     pub control: Arc<dyn JobControl>,
@@ -558,7 +557,7 @@ pub fn scope_to_tenant(caller: Caller, tenant: Option<TenantId>) -> Result<Calle
     })
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
     CallerServices as Colony, JobAdmission as Admission, PortFuture as Answer, ServiceProvider as ColonyGate,

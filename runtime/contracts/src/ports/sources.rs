@@ -253,6 +253,6 @@ impl From<SourceError> for UserError {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{DocumentListing as Listing, InputSources as Sources};

@@ -991,7 +991,7 @@ impl From<StoreError> for UserError {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
     AuditLogReport as TrailReport, HashChainViolation as AuditFlaw, JournalSnapshot as Snapshot,

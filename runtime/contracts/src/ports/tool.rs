@@ -674,7 +674,7 @@ fn write_canonical(value: &Value, out: &mut String) {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
     BundleTool as OwnTool, BundleTools as OwnTools, TaskProperties as Setting, WriteProbe as Probe,

@@ -180,7 +180,7 @@ pub trait WorkspacePrograms: Send + Sync {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
     ApplyPatchError as NotApplied, RebaseOutcome as Rebased, SandboxView as View,

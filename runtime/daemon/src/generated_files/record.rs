@@ -106,8 +106,8 @@ impl OutputFolderRecord {
     }
 }
 
-/// Returns the digest of a non-empty regular file, or `None` if there is no data to lose: the path is missing, empty,
-/// or a device or pipe.
+/// Returns the digest of a non-empty regular file, or `None` if there is no data to lose: the path is missing, an empty
+/// file, or not a regular file, such as a device or pipe.
 pub fn content(path: &Path) -> io::Result<Option<Digest>> {
     match fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -215,7 +215,7 @@ pub fn relative_path(folder: &Path, path: &Path) -> PathBuf {
     up.chain(path.components().skip(shared)).collect()
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{OutputFolderRecord as Folder, relative_path as seen_from};
 

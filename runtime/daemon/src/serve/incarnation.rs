@@ -545,8 +545,8 @@ fn build_gateway(context: &DaemonContext, parts: &ReloadTargets, cluster: &Clust
     gateway
 }
 
-/// Builds the inspector, which produces the daemon's reports, and the services that only it and their own tasks refer
-/// to.
+/// Builds the inspector, which produces the daemon's reports, and the schedule, webhook and gateway services that it
+/// holds. Only the inspector and those services' own tasks refer to them.
 fn build_inspector(
     context: &DaemonContext,
     parts: &ReloadTargets,

@@ -80,7 +80,6 @@ pub(crate) struct CollectorArguments {
     pub(crate) store: Arc<dyn Engine>,
     /// The knowledge store, which contains the receipts.
     pub(crate) knowledge: Arc<dyn KnowledgeStore>,
-    /// The knowledge actor.
     pub(crate) knowledge_actor: KnowledgeHandle,
     /// Retention period of receipts.
     pub(crate) keep_receipts: Millis,

@@ -20,7 +20,8 @@ use crate::metrics::SETTINGS_DIFFERING;
 /// Hashes of settings, by configuration key.
 pub(crate) type SettingHashes = BTreeMap<String, Digest>;
 
-/// The interval between comparisons of the cached node cards.
+/// The interval between comparisons of the setting hashes that the nodes have published. A comparison reads only this
+/// node's cache.
 const COMPARE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Returns the hashes of the limits and prices. Limits that depend on a machine's size are omitted.

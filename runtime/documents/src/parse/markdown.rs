@@ -81,7 +81,8 @@ fn parse_at(
         row: RowBuilder::default(),
         columns: open.columns,
     };
-    // The parser needs a header to continue a table. Its events are skipped.
+    // To continue a table from the previous segment, the parser needs a header, so prepend an empty one. The events for
+    // that header are skipped.
     let header = open
         .columns
         .map_or_else(String::new, |columns| empty_header(columns, &bare));

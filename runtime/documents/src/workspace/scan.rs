@@ -31,7 +31,8 @@ pub(super) struct InodeStamp {
 pub struct DirectorySnapshot {
     pub tree: FileTree,
     pub(super) stamps: HashMap<Arc<str>, InodeStamp>,
-    /// Files that are excluded because they are named like credentials, or are changed but ignored.
+    /// Files that are left out of the tree: those named like credentials, and ignored files whose content differs from
+    /// the input directory's.
     pub(super) excluded: HashMap<Arc<str>, InodeStamp>,
 }
 

@@ -144,7 +144,6 @@ impl<P: Clone> SupervisorMachine<P> {
         self.children.iter().map(report).collect()
     }
 
-    /// Counts the children.
     pub fn count_children(&self) -> ChildCounts {
         let mut counts = ChildCounts::default();
         for child in self.children.values() {

@@ -96,7 +96,6 @@ pub(super) enum StopStage {
 pub(super) enum PostStopAction {
     /// It waits for the sequence that stopped it.
     Wait,
-    /// It stays down.
     StayDown,
     /// It never finished starting, and is removed.
     Remove,
@@ -152,7 +151,6 @@ pub(super) struct Sequence {
 pub(super) enum SequenceGoal {
     /// The first start of the static children.
     Init,
-    /// The restart of a group.
     GroupRestart,
     /// A start by command among siblings that depend on each other.
     Single(StartReason),

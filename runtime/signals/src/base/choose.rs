@@ -69,7 +69,6 @@ pub(super) struct SignalChoice {
     novel: BTreeSet<usize>,
     /// The selected strategies. They are moved to the front of the selection once it is complete.
     strategies: Vec<usize>,
-    /// The selected lessons.
     lessons: Vec<SelectedSignal>,
 }
 

@@ -61,8 +61,11 @@ pub(super) fn nominate(held: &mut FactStore, view: &BeliefCache, lesson: SignalI
 }
 
 impl KnowledgeBase {
-    /// Migrates the evidence of lessons that were active in knowledge format 3, which showed them to every task of
-    /// their kind, to evidence as conventions. Runs once per tenant. Returns the facts to store.
+    /// Migrates the lessons that were active in knowledge format 3, and returns the facts to store. Runs once per
+    /// tenant.
+    ///
+    /// That format showed an active lesson to every task of its scope, so its evidence becomes evidence for the lesson
+    /// as a convention.
     pub fn upgrade_conventions(&mut self, now: u64) -> Vec<Fact> {
         let held = &mut self.store;
         let marker = notes::shortlist(ScopeId::UNMATCHED, &[]);

@@ -172,7 +172,8 @@ impl KnowledgeBase {
         self.erase_local_tasks(due, now)
     }
 
-    /// Limits the reach of a lesson that an agent proposed without a checker, until a run succeeds with it.
+    /// Marks a lesson that an agent proposed for a task that no checker had seen. Only a share of recalls may show it
+    /// until a run succeeds with it.
     pub fn mark_unchecked(&mut self, lesson: SignalId, tenant: u128, now: u64) -> Vec<Fact> {
         Vec::from_iter(
             self.store

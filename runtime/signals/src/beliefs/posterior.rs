@@ -22,7 +22,6 @@ pub struct Posterior {
 }
 
 impl Posterior {
-    /// Returns the prior.
     pub const fn prior(params: &Params) -> Self {
         Self {
             mean: 0.0,

@@ -54,7 +54,6 @@ pub struct ReportedOutcome {
     pub baseline: f64,
     /// The signals that were selected.
     pub signals: Vec<CreditedSignal>,
-    /// The class of evidence.
     pub class: EvidenceClass,
     /// The Unix time of the report, in milliseconds.
     pub at: u64,

@@ -224,7 +224,7 @@ impl Shrinkage {
         sum / voices
     }
 
-    /// Returns the weight, in runs, that each child of `above` has for its siblings.
+    /// Returns the strength, in runs, of the prior that the child scopes of `above` give each other.
     #[cfg(test)]
     fn sibling_runs(&self, above: ScopeId, params: &Params) -> Option<f64> {
         let family = self.families.get(&above)?;

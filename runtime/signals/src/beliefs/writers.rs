@@ -18,8 +18,8 @@ const RUNS_MIN: f64 = 16.0;
 const OWN_SUCCESS_MAX: f64 = 0.1;
 const OTHERS_SUCCESS_MIN: f64 = 0.4;
 
-/// Returns the keys of two cells: the runs whose first lesson came from this lesson's writer, and the runs whose first
-/// lesson came from any writer.
+/// Returns the keys of two evidence cells. The first counts the runs whose top-ranked lesson has the same `source` as
+/// `lesson`. The second counts the runs with a top-ranked lesson from any source.
 pub fn keys(lesson: &Signal) -> [CellKey; 2] {
     let all = SignalId::from_bytes([0; 16]).measure("writers");
     let scope = ScopeId::tree_of(&lesson.scope);
@@ -30,7 +30,8 @@ pub fn keys(lesson: &Signal) -> [CellKey; 2] {
     })
 }
 
-/// Returns whether the reader distrusts a lesson's node, or has seen the lessons of its source fail.
+/// Returns whether the reader distrusts the origin that wrote a lesson, or whether, in the reader's own runs, lessons
+/// with the same `source` almost never succeeded while other lessons did.
 pub fn is_discredited(reader: &EvidenceReader<'_>, lesson: &Signal) -> bool {
     let by = reader.context;
     let is_own = |origin| fixed::ONE * i64::from(origin == by.view.origin());

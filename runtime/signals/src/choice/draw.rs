@@ -59,7 +59,6 @@ impl From<TaskId> for SamplingSeed {
 /// The narrowing that is applied to a posterior before sampling.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct PosteriorReshaping {
-    /// The precision of the prior.
     prior_precision: f64,
     /// The weight of each of the scope's own runs.
     run_weight: f64,

@@ -61,21 +61,18 @@ pub enum GuardVerdict {
     Pass,
     /// The call runs, and the advice appears only in the prompt.
     Advise {
-        /// The guard's signal.
         signal: SignalId,
         /// The evidence for the guard, as text.
         why: String,
     },
     /// The call runs, and its output includes the warning.
     Warn {
-        /// The guard's signal.
         signal: SignalId,
         /// The evidence for the guard, as text.
         why: String,
     },
     /// The call does not run.
     Block {
-        /// The guard's signal.
         signal: SignalId,
         /// The evidence for the guard, as text.
         why: String,

@@ -250,8 +250,8 @@ fn check_action(schema: &str, args: &str) -> Result<(), InvalidSignal> {
     Ok(())
 }
 
-/// Checks that a signal may leave its tenant unchanged: nothing in it looks like a secret or identifies a person or a
-/// machine.
+/// Checks that a signal can be shared outside its tenant without redaction: nothing in it looks like a secret or
+/// identifies a person or a machine.
 pub fn check_shareable(signal: &Signal) -> Result<(), InvalidSignal> {
     redact::first_redaction(signal).map_or(Ok(()), |redacted| Err(InvalidSignal::NotRedacted { redacted }))
 }
@@ -317,8 +317,9 @@ pub fn elided_range(excerpt: &str) -> Option<Range<usize>> {
     Some(start..start + excerpt[start..].find(ELISION_MARKERS[1])? + ELISION_MARKERS[1].len())
 }
 
-/// Returns the first `bytes` of a text and the rest of their last word, without ANSI colors, invisible characters,
-/// repeated whitespace and overlong words. The remaining text is not read.
+/// Returns a cleaned prefix of `text`, which ends at the first word boundary at or after `bytes` bytes. ANSI colors and
+/// invisible characters are removed, whitespace is collapsed, and overlong words are replaced with `[long]`. The
+/// remaining text is not read.
 fn visible_start(text: &str, bytes: usize) -> String {
     let is_in_word = |c: &char| c.is_ascii_graphic() && !matches!(c, '"' | ',');
     let mut start = String::new();

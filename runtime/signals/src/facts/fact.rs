@@ -34,10 +34,11 @@ pub const fn is_reserved(origin: FactOrigin) -> bool {
 pub struct ScopeId(pub u64);
 
 impl ScopeId {
-    /// The pseudo scope for a lesson's comparison on the tasks that it matched. No path has this ID.
+    /// A pseudo scope for the evidence that compares runs with and without a lesson, on tasks that the lesson matched.
+    /// No scope path has this ID.
     pub const MATCHED: Self = Self(1);
 
-    /// The pseudo scope for a lesson's comparison on the tasks that it did not match.
+    /// Like [`Self::MATCHED`], but for tasks that the lesson did not match.
     pub const UNMATCHED: Self = Self(2);
 
     /// Returns the ID of a path.

@@ -57,7 +57,6 @@ const LAST_ID: SignalId = SignalId::from_bytes([0xff; 16]);
 /// The key of an entry: its subject and its origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum EntryKey {
-    /// A signal.
     Signal(SignalId, FactOrigin),
     /// A scope's path.
     Scope(ScopeId, FactOrigin),
@@ -67,9 +66,7 @@ pub enum EntryKey {
     ScopeCell(ScopeId, FactOrigin),
     /// A link between two near-duplicate signals.
     Alias(Alias, FactOrigin),
-    /// A tombstone.
     Tomb(TombstoneTarget, FactOrigin),
-    /// An extension fact.
     Other(ExtensionId, FactOrigin),
 }
 

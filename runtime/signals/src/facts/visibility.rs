@@ -52,7 +52,8 @@ impl Audience<'_> {
         }
     }
 
-    /// Whether the audience may read a fact that is stored on its own node.
+    /// Whether the audience may read a fact from the local replica. Unlike [`Self::may_be_sent`], this does not require
+    /// a shared signal to have helped or to pass the redaction check.
     pub fn may_read(&self, replica: &Replica, fact: &Fact) -> bool {
         self.may_access(replica, fact, |_| true)
     }

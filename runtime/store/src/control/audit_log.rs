@@ -1,11 +1,12 @@
 //! The I/O-free logic of the operators' audit log: hashing, chaining, verification and retention.
 //!
 //! Entries are removed by age and by a per-tenant cap, so a busy caller can neither evict other tenants' entries nor
-//! fill the disk. Changes are not rejected at the cap, because a key must always be revocable.
+//! fill the disk. Reaching the cap never blocks an audited operation, because it must always be possible to revoke an
+//! API key.
 //!
 //! The entries of each tenant form a hash chain, as do those without a tenant. A writer extends a chain from its
-//! [sealed state](AuditChains), never from the rows, and [verifies](ChainVerifier) the rows that it removes. So no write repairs a
-//! chain that was tampered with.
+//! [sealed state](AuditChains), never from the rows, and [verifies](ChainVerifier) the rows that it removes. So no
+//! write repairs a chain that was tampered with.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TenantId;

@@ -37,8 +37,8 @@ const ROUND_FRAMES_MAX: u64 = 20_000;
 /// Number of pending frames at which the projector stops lingering.
 const EAGER_FRAMES: u64 = 10_000;
 
-/// Memory use of the buffered frames at which buffering stops, so one frame may exceed it. At half of this, the
-/// projector stops lingering.
+/// Soft limit on the memory of buffered frames: the frame that crosses it is still buffered. At half of this limit, the
+/// projector stops waiting for more frames and starts a round.
 const BUFFERED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Maximum total number of tasks in the folds cached between rounds. An evicted job is folded again from its first
@@ -51,8 +51,8 @@ const CACHED_JOBS_MAX: usize = 1_024;
 /// Minimum time for which an unused fold stays cached.
 const CACHE_IDLE_MIN: Duration = Duration::from_secs(5);
 
-/// Time per task for which an unused fold stays cached, so that refolding a large job takes only a small share of the
-/// time.
+/// Idle time allowed to a cached fold for each task of its job. Larger jobs stay cached longer, because they take
+/// longer to fold again.
 const CACHE_IDLE_PER_TASK: Duration = Duration::from_millis(1);
 
 /// Delay before a failed round is retried.

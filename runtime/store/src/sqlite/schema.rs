@@ -201,7 +201,8 @@ pub(crate) fn checkpoint(conn: &Connection, mode: &str) -> rusqlite::Result<bool
 /// Erases deleted rows from a database and its log. The outer error is a failed checkpoint, after which the file cannot
 /// be trusted.
 ///
-/// `secure_delete` alone is not enough, because a page retains copies of rows that have moved to another page.
+/// The database is rewritten with `VACUUM`, because `secure_delete` alone is not enough: a page retains copies of rows
+/// that have moved to another page. A large database is rewritten only if `depth` is [`Scrub::Full`].
 pub(crate) fn scrub(conn: &Connection, depth: Scrub) -> rusqlite::Result<Result<(), StoreError>> {
     /// The largest database that can be rewritten in about a second.
     const ROUTINE_BYTES_MAX: u64 = 128 * 1024 * 1024;

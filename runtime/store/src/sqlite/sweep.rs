@@ -75,8 +75,8 @@ pub(crate) fn remove(conn: &Connection, batch: &SweepBatch) -> rusqlite::Result<
             referenced,
             completed_job,
         } => {
-            // A cancelled sweep may have submitted the same batch. After the job's last batch, its number may belong to
-            // a new job.
+            // Skip the batch if the job is already fully swept. A cancelled sweep may have submitted the same batch,
+            // and the job number may since have been reused by a new job.
             let job_no = keys.start >> SEQ_BITS;
             if !conn
                 .prepare_cached("SELECT 1 FROM removed WHERE job_no = ?1")?

@@ -428,7 +428,7 @@ impl JournalWriter {
         }
     }
 
-    /// Notifies the projector and the readers of this process of durable frames.
+    /// Announces newly durable frames to the projector and to this process's readers.
     fn publish(&self, report: &GroupCommitReport) {
         let jobs = report.jobs.iter().copied();
         if report.has_removed {

@@ -220,7 +220,6 @@ pub enum LeadAction {
         /// The blobs that the events refer to.
         blobs: Vec<Blob>,
     },
-    /// List the inputs.
     ListInputs,
     /// Load these extracted texts.
     LoadTexts(Vec<ListedText>),
@@ -253,18 +252,23 @@ pub enum LeadAction {
     },
     /// Publish a version on the blackboard, now that it is durable.
     ShowVersion(Arc<ArtifactVersion>),
-    /// Start an agent.
     StartAgent(Box<AgentAssignment>),
     /// Drive a child job to the ordered state, and report on it until its run ends.
     Child(Arc<ChildOrder>),
-    /// Send a command to an agent.
     SendCommand(AgentKey, AgentCommand),
-    /// Send [`LeadInput::WallTimeExhausted`] after `left_ms`.
-    ArmWallTimer { left_ms: u64 },
+    /// Send [`LeadInput::WallTimeExhausted`] after `left_ms`, not counting database outages.
+    ArmWallTimer {
+        left_ms: u64,
+    },
     /// Send [`LeadInput::BackoffOver`] after `wait_ms`.
-    ArmBackoff { task_id: TaskId, wait_ms: u64 },
+    ArmBackoff {
+        task_id: TaskId,
+        wait_ms: u64,
+    },
     /// Send [`LeadInput::ExpiryDue`] after `wait_ms`, when the next approval request or waiting call expires.
-    ArmExpiry { wait_ms: u64 },
+    ArmExpiry {
+        wait_ms: u64,
+    },
     /// Reply to the oldest request: either its effects are durable, or it failed with this error.
     Reply(Result<(), UserError>),
     /// Stop an agent if it is still waiting for a slot. An agent that has started is unaffected.

@@ -151,7 +151,8 @@ pub(super) fn is_complete(rollback: &RestoreRollback) -> bool {
             .all(|journal| journal.unreadable_jobs == 0)
 }
 
-/// Describes in general terms what is rolled back, unless the comparison was complete.
+/// Returns a general warning about what a restore rolls back, or `None` if the backup was fully compared with the
+/// current data.
 pub(super) fn unknown_changes_warning(
     manifest: &BackupManifest,
     rollback: Option<&RestoreRollback>,

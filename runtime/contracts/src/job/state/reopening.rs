@@ -212,7 +212,7 @@ impl JobState {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 impl TaskState {
     pub fn own_steps(&self) -> &[StepRecord] {

@@ -157,7 +157,7 @@ impl WorkspaceState {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 impl WorkspaceState {
     pub fn applying(job_id: JobId, version: u32) -> TaskId {

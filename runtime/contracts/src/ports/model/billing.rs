@@ -168,7 +168,7 @@ impl Rates {
     }
 }
 
-// Released names.
+// Former names, for backward compatibility.
 #[doc(hidden)]
 impl Price {
     pub fn dearest(&self, prompt_tokens: u64) -> Rates {

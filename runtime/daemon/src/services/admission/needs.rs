@@ -164,7 +164,8 @@ pub(super) fn of_roles(spec: &JobSpec, roles: &Roles) -> Resources {
     models.chain(of_programs(roles.bundle())).chain(secrets).collect()
 }
 
-/// Returns the prices that a job needs under a dollar limit.
+/// Returns a `price:MODEL` resource for each of a job's models if the job has a dollar limit, because a node must know
+/// the prices to enforce it.
 pub(super) fn of_prices(spec: &JobSpec, roles: &Roles) -> Resources {
     let priced = models(spec, roles).filter(|_| spec.budget.usd.is_some());
     priced.map(|model| format!("price:{model}")).collect()

@@ -77,7 +77,8 @@ impl CallerConversations {
             hops: 0,
             since: None,
         };
-        // Run detached, so that a disconnect cannot leave a message without its wake.
+        // Run detached, so that a client's disconnect cannot leave a stored message without the wake-up timer that
+        // ensures it is processed.
         Box::pin(self.service.jobs.run_detached(async move {
             Ok((
                 Box::pin(service.send(&key, message, from, sender)).await?,

@@ -43,7 +43,8 @@ impl RunText {
     }
 }
 
-/// A request for a text change: the job, the length and hash of the reader's current text, and the time to wait.
+/// A request to wait until a job's text differs from the reader's copy: the job, the copy's length and digest, and the
+/// timeout.
 type TextChangeRequest = (JobId, usize, Digest, Duration);
 
 /// This node's live texts, each with the number of sweeps since its last use.

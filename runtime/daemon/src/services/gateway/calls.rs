@@ -72,7 +72,8 @@ impl GatewayInner {
         };
         let limit = call.question.answer_tokens_max.unwrap_or(0);
         let mut spec = JobSpec {
-            // An idempotency key is checked against the job's fields, so they must distinguish different requests.
+            // Reuse of an idempotency key is detected by comparing job fields, so append the request body's digest to
+            // the goal to tell different requests apart.
             goal: call
                 .key
                 .as_ref()

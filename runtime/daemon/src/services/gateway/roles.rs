@@ -60,7 +60,8 @@ pub(super) async fn declare(
     let history = versions[versions.len().saturating_sub(HISTORY_VERSIONS_MAX)..].join(" ");
     let rows = bundles.list().await?;
     let row = bundles.push(build_archive(&role, &history)?).await?;
-    // If a later version is already stored, it was rolled back and must not be promoted again.
+    // If the declared version is not in the active bundle's history but its bundle was pushed before, it was rolled
+    // back and must not be promoted again.
     let is_new = later.is_none() || !rows.contains(&row);
     let row = match row
         .version

@@ -158,7 +158,8 @@ impl Collector {
         Ok(())
     }
 
-    /// Fails unless this node is the leader and its lease is valid. A collection calls this before each deletion.
+    /// Fails unless this node is the leader and its lease is valid. A collection calls this before it removes each job,
+    /// and before it removes expired records, uploads and blobs.
     pub(super) fn ensure_leader(&self) -> Result<(), UserError> {
         if self.arguments.cluster.is_leader() {
             return Ok(());

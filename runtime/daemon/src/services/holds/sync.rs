@@ -99,8 +99,8 @@ pub(super) fn encode_hold(hold: Hold, kill: Option<u128>) -> Result<Vec<u8>, Use
     }
 }
 
-/// Decodes a row into its hold and `kill`. For a damaged row, the scope is taken from the row name and stays held until
-/// an operator lifts it, because skipping the row would start work that a person has stopped.
+/// Decodes a row into its hold and the ID of its last `kill`, if any. A damaged row yields a hold on the scope in the
+/// row's name, which lasts until an operator lifts it. Skipping the row would start work that a person has stopped.
 fn decode_hold(row: &ControlRow) -> Result<Option<(Hold, Option<u128>)>, StoreError> {
     if let Ok(HoldWithKill { kill, hold }) = rmp_serde::from_slice(&row.value) {
         return Ok(Some((hold, Some(kill))));

@@ -245,7 +245,8 @@ impl CrashLoopGuard {
         record.start.on.retain(|(running, ..)| *running != job_id);
     }
 
-    /// Returns the marker needs of the groups that may run now.
+    /// Returns one marker resource for each group of jobs that may run now. A job is resumed only once its group's
+    /// marker is offered.
     pub(super) fn offers(&self) -> Resources {
         (1..=self.group.load(Ordering::SeqCst))
             .map(suspects::group_marker)

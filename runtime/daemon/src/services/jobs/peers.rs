@@ -23,7 +23,7 @@ pub(super) const CHANGE: &str = "job change";
 pub(super) const WHY: &str = "job why";
 /// The topic of a subscription to live text.
 pub(super) const LIVE: &str = "job live";
-/// The topic of a query for the needs that a node does not meet.
+/// The topic of a query that asks a node which of the given resources it lacks.
 pub(super) const UNMET: &str = "job unmet";
 /// The topic of `node drain`.
 pub(super) const DRAIN: &str = "drain";

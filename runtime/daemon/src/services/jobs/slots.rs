@@ -49,7 +49,7 @@ pub(super) struct JobSlot {
     slots: Arc<JobSlots>,
     pool: JobSlotPool,
     pub(super) tenant: TenantId,
-    /// The number of slots that the tenant held once this one was taken, including it.
+    /// The number of slots that the tenant held just after acquiring this one.
     pub(super) tenant_jobs: usize,
 }
 

@@ -24,7 +24,6 @@ const REASON_CHARS_MAX: usize = 500;
 pub(crate) struct CallerRollouts {
     pub(super) rollouts: Arc<Rollouts>,
     pub(super) caller: Caller,
-    /// The caller's bundles.
     pub(super) bundles: Arc<dyn BundleControl>,
 }
 

@@ -56,7 +56,6 @@ pub(super) struct ScanProgress {
 pub(super) enum ScanFeedItem {
     /// The new messages of a job.
     Messages(Arc<[WebhookMessage]>),
-    /// The end of a scan.
     End(ScanProgress),
 }
 

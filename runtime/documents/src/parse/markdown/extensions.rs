@@ -137,7 +137,8 @@ impl ExtensionRewriter<'_> {
         }
     }
 
-    /// Turns indentation into the markers of nested list items, whose content is prose.
+    /// Overwrites an indentation of four or more spaces with nested list markers (`- - `), so that the parser reads the
+    /// content as prose instead of as a code block.
     fn nest(&mut self, indent: Range<usize>) {
         let is_spaces = self.bytes[indent.clone()].iter().all(|byte| *byte == b' ');
         if is_spaces && (4..=INDENT_MAX).contains(&indent.len()) {

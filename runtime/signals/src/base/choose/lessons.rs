@@ -53,7 +53,8 @@ const MATCH_SHARE_MIN: f64 = 0.25;
 /// harm of such a lesson would cost many tasks.
 const GENERAL_SHARE_MIN: f64 = 0.03;
 
-/// Maximum odds of withholding a lesson that fails more often than its kind. A proven gain outweighs them.
+/// Maximum odds of withholding a lesson whose runs fail more often than is typical for the scope. A proven gain
+/// outweighs these odds.
 const WITHHOLD_ODDS_MAX: f64 = 32.0;
 
 /// A match with this many runs is withheld more often, until as many runs went without it or its effect is clear.
@@ -400,7 +401,7 @@ impl<'a> LessonSelector<'a> {
         let (unproven, mut conventions): (Vec<_>, Vec<_>) =
             weighed.partition(|one| one.priority == Priority::Unproven);
         let failures = self.failure_rate(scope).max(self.store.params.probation_share);
-        // A task that nothing matches may not belong to the kind at all.
+        // Explore less if no lesson matches the task, because it may be unlike the other tasks of its scope.
         let share = if matches.is_empty() {
             failures / 3.0
         } else {

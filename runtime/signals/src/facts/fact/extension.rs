@@ -32,7 +32,7 @@ const EVIDENCE_BIT: u8 = 0x80;
 /// The kind of an operator's pins. As evidence, it does not leave its tenant.
 pub const PIN_KIND: u8 = 144;
 
-/// The kind of the tallies of scored runs, which are evidence too.
+/// The extension kind for tallies of scored runs. It is an evidence kind, so tallies never leave their tenant.
 pub const TALLY_KIND: u8 = 176;
 
 /// An extension fact: opaque content in an envelope that every release can merge.
@@ -40,9 +40,11 @@ pub const TALLY_KIND: u8 = 176;
 pub struct ExtensionFact {
     /// The kind, from 7 to 254. Kinds from 128 on are evidence, which never leaves its tenant.
     pub kind: u8,
-    /// The Unix time from which the fact expires, in milliseconds. It never decreases between values of one entry.
+    /// The Unix time, in milliseconds, from which the fact's age is measured for expiry. It never decreases between
+    /// values of one entry.
     pub at: u64,
-    /// The signal that the fact is about, if any. The fact has that signal's visibility, and is erased with it.
+    /// The signal that the fact is about, if any. The fact is erased with that signal. It also has the signal's
+    /// visibility, except that evidence kinds never leave their tenant.
     pub about: Option<SignalId>,
     /// Identifies the fact among facts of the same kind and signal. At most [`EXTENSION_KEY_BYTES_MAX`] bytes.
     #[serde(with = "serde_bytes")]

@@ -13,7 +13,8 @@ use crate::facts::fact::{ExtensionFact, ScopeId};
 /// lesson that the task first taught, from which others may have inherited it.
 pub const TASK: u8 = 145;
 
-/// The lesson that supersedes this one. The content is the time of the decision and that lesson's ID, if there is one.
+/// Records which lesson supersedes the note's lesson. The content is the time of the decision, followed by the
+/// successor's ID. Without an ID, the lesson is no longer superseded.
 pub const SUCCESSOR: u8 = 146;
 
 /// The lessons of a scope that may be conventions. The key is the scope's ID, and the content is their IDs.

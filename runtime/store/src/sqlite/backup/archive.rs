@@ -90,7 +90,7 @@ impl BackupArchive {
         let json = head.get(BLOCK_BYTES..).unwrap_or_default();
         let json = json.split(|byte| *byte == 0).next().unwrap_or_default();
         let flaw = checksum_error(&mut file).map_err(unreadable)?;
-        // A newer format may end differently.
+        // A newer format may have a different trailer, so check the version before reporting a missing checksum.
         if flaw != Some(CHECKSUM_MISMATCH)
             && let Ok(ManifestVersion { format }) = serde_json::from_slice(json)
             && format > BackupManifest::FORMAT

@@ -30,8 +30,8 @@ impl ScratchDir {
             .permissions(private)
             .tempdir_in(parent)?;
         let lock = File::open(dir.path())?;
-        // Some network file systems cannot lock a directory. But then no other process can mistake it for abandoned
-        // either.
+        // Ignore a failure: some network file systems cannot lock directories. There, other processes cannot take the
+        // lock either, so they never treat this directory as abandoned.
         let _ = lock.try_lock();
         directory::private_dir_builder().create(dir.path().join(DATA))?;
         Ok(Self { dir, _lock: lock })

@@ -39,7 +39,8 @@ const TABLES: &str = "
     CREATE INDEX receipts_by_time ON receipts (at);
 ";
 
-/// Selects the receipts of jobs that have no conclusion. The prefix is [`ReceiptId::EXTERNAL`].
+/// Selects the receipts that have no conclusion, except those of external agents, whose IDs start with
+/// [`ReceiptId::EXTERNAL`].
 const IS_OPEN: &str = "conclusion IS NULL AND substr(receipt_id, 1, 6) <> x'006578746e00'";
 
 /// Opens the database for its single writer, and creates or upgrades its tables if necessary.
@@ -201,7 +202,8 @@ pub(super) fn receipts_since(
     receipts(conn, order, from, rows_max)
 }
 
-/// Returns the receipts of jobs from time `from` onwards that have no conclusion, newest first.
+/// Returns the receipts that were issued at or after `from` and have no conclusion, newest first. Receipts of external
+/// agents are excluded.
 pub(super) fn open_receipts(
     conn: &Connection,
     from: Timestamp,

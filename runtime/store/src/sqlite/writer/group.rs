@@ -134,8 +134,10 @@ impl<'a> WriteGroup<'a> {
         let mut size = ROW_BYTES + append.body.len() as u64;
         for blob in &append.blobs {
             let is_new = blobs::insert(self.conn, blob).map_err(|error| write_failure(&error))?;
-            // The first frame includes the bundle's files, which many jobs share, so they count only if new. Any other
-            // blob counts for every job that includes it, so that it still counts after one of them is removed.
+            // Add the blob to the job's size. A shared blob counts toward every job that includes it, so that it is
+            // still counted after one of those jobs is removed. The exception is the first frame, which includes the
+            // bundle's files: many jobs share those, so its blobs count only if they are new, unless the job has a
+            // workspace or a table.
             if is_new || header.seq > 1 || append.events.iter().any(JobEvent::brings_workspace) {
                 size += ROW_BYTES + blob.disk_bytes() as u64;
             }

@@ -28,7 +28,8 @@ use crate::lead::machine::{Lead, MutantConfig};
 /// Maximum number of inconclusive sends and probes per lead before a write is in doubt.
 const TRIES_MAX: u32 = 10;
 
-/// The lower limit that applies while a write cannot be sent or its resends are rejected.
+/// Maximum number of tries while a write cannot be sent or its resends are rejected. It replaces [`TRIES_MAX`] in those
+/// cases.
 const UNSENT_TRIES_MAX: u32 = 5;
 
 /// The delay before the second try. It doubles with each further try.
@@ -387,7 +388,8 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Marks a write as in doubt if an operator aborted it or stopped it between two tries, so that it is not resent.
+    /// Marks a blocked task's write as in doubt, so that it is not resent. This applies if the write was in flight, or
+    /// if a hold stopped it between two tries.
     pub(crate) fn mark_killed_in_doubt(&mut self, task_id: TaskId, blocker: &Blocker) {
         let sending = self.effects.deliveries.remove(&task_id).filter(|sending| {
             let entry = self.journal.job.calls.get(sending.call_id);

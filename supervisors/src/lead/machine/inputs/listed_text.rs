@@ -9,7 +9,6 @@ use anthill_contracts::ports::sources::{Document, InputSources, SourceError};
 pub struct ListedText {
     /// The document's path.
     pub path: String,
-    /// The digest of the text.
     pub digest: Digest,
     /// The length of the text.
     pub bytes: u64,

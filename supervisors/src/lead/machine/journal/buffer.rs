@@ -374,7 +374,6 @@ pub(crate) enum DeferredAction {
     LookUpMemo(TaskId),
     /// Recall the signals to show to an agent.
     Recall(AgentKey, SnapshotRef),
-    /// Start an agent.
     Start(AgentKey),
     /// Order an agent to send its write.
     Send(AgentKey, CallOrder),

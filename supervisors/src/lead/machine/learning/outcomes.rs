@@ -409,8 +409,9 @@ impl JournalBuffer {
             .collect()
     }
 
-    /// Returns 0 if a critic is known to have been wrong: a later `check` node rejected what it accepted, or it gave no
-    /// verdict that met its contract. Otherwise its accuracy is unknown.
+    /// Returns a score of 0 if the critic is known to have failed: either a later `check` node rejected work that the
+    /// critic accepted, or none of the critic's verdicts met the contract. Otherwise returns `None`, because its
+    /// accuracy is unknown.
     fn score_of_critic(&self, task_id: TaskId, task: &TaskState) -> Option<u16> {
         let gave_none = task.reason == Some(ReasonCode::ContractViolation) && task.unreviewed().is_some();
         let (_, node) = self.job.node_of(task_id)?;

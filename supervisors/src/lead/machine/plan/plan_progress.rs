@@ -230,7 +230,7 @@ impl<'a> PlanProgress<'a> {
         self.has_launched(index) && node.is_complete() && !self.is_outdated(index)
     }
 
-    /// Whether a node's inputs have changed since its work was done.
+    /// Whether a node's inputs have changed since its work started.
     pub(crate) fn is_outdated(&self, index: usize) -> bool {
         self.job.nodes[index].is_outdated() && !self.mutants.keeps_outdated
     }

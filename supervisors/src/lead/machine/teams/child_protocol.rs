@@ -38,7 +38,6 @@ use crate::lead::machine::tasks::assignment::author_of;
 pub struct ChildOrder {
     /// The parent's task that the child runs.
     pub task_id: TaskId,
-    /// The child's ID.
     pub job_id: JobId,
     /// The sequence number of the child's last frame before this run.
     pub after: u64,

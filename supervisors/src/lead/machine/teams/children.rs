@@ -96,7 +96,7 @@ impl<B: MutantConfig> Lead<B> {
         })
     }
 
-    /// Updates the orders of all children, and starts queued runs.
+    /// Updates the desired state of each open child job, handles their deadlines, and starts queued runs.
     pub(crate) fn supervise_children(&mut self, cx: LeadContext) {
         self.charge_children();
         for task_id in self.journal.job.children.open.clone() {

@@ -128,7 +128,7 @@ fn tenant_of(claims: &Value, config: &OidcConfig, role: CallerRole) -> Result<Op
             .cloned()
             .collect()
     };
-    // As with API keys, every other role is limited to one tenant.
+    // As with API keys, only the roles admin and metrics may cover all tenants. Every other role is limited to one.
     if has_all && role.may_be_for_all_tenants() {
         return Ok(None);
     }

@@ -12,7 +12,7 @@ use super::jwk::PublicKey;
 /// The minimum interval between two fetches from a provider.
 pub(super) const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(5);
 
-/// The refresh interval while the cached keys suffice for every token.
+/// The interval between routine refreshes. A token with an unknown key, or a failed fetch, causes an earlier one.
 const REFRESH_INTERVAL: Duration = Duration::from_mins(10);
 
 /// The maximum age of keys that cannot be refreshed.
