@@ -219,6 +219,8 @@ fn a_check_that_returns_a_failed_search_accepts_nothing() {
         ("re.search('Never', answer) if answer else None", true),
         ("re.search('Never', answer) and True", true),
         ("'Empty.' if not answer else None", false),
+        ("answer[:0] and len(answer) > 3", true),
+        ("re.search('Never', answer) and 'Do not say Never.'", false),
         ("[] or None", false),
     ] {
         let server = model();
@@ -243,8 +245,13 @@ fn an_unnamed_contract_is_loaded_or_reported() {
             place.run(["bundle", "check", "p", "--json"])
         };
         check("\u{feff}{\"type\": \"object\"}").ok();
-        check(r#"{"type": "lease"}"#).ok();
-        for invalid in [r#"{"type": "object",}"#, r#"{"properties": 1}"#] {
+        check(r#"{"type": "lease", "items": [{"invoice_number": 1}], "rent": 1}"#).ok();
+        for invalid in [
+            r#"{"type": "object",}"#,
+            r#"{"properties": 1}"#,
+            r#"{"type": "objct"}"#,
+            "",
+        ] {
             let finished = check(invalid);
             assert_eq!(finished.exit(), Some(2), "{path}: {finished:?}");
             assert!(format!("{finished:?}").contains("findings.json"), "{finished:?}");

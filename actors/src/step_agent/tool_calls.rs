@@ -117,15 +117,14 @@ impl AgentState {
             self.spawn(span, reading);
             return Ok(());
         }
-        let following = self.following_delegations(is_for_lead && call.tool == DELEGATE);
         let intent = Arc::new(CallIntent {
+            following: self.following_delegations(is_for_lead && call.tool == DELEGATE),
             call_id,
             call,
             reason: self.reason().to_owned(),
             refusal: rejection.map(|rejection| rejection.text),
             question: None,
             declared_step,
-            following,
             loaded: None,
         });
         self.follow_lead(span, caller, intent);

@@ -76,9 +76,7 @@ impl Affinity {
                 .copied();
             let load = state.in_flight.get(place).copied().unwrap_or(0);
             // Rendezvous hashing: adding or avoiding a server moves only that server's prefixes.
-            let draw = prefix.map(|prefix| {
-                Digest::of_parts([prefix.as_bytes().as_slice(), format!("{place:?}").as_bytes()])
-            });
+            let draw = prefix.map(|prefix| rendezvous_hash(prefix, *place));
             (
                 avoided,
                 if prefix.is_some() { load / QUEUE_MAX } else { load },
@@ -118,6 +116,13 @@ impl Drop for PlacementGuard<'_> {
     }
 }
 
+/// Returns the rank of a placement for a prefix. Daemons of different versions must agree on it, so its input is fixed.
+fn rendezvous_hash(prefix: Digest, placement: ServerPlacement) -> Digest {
+    let ServerPlacement { server, slot } = placement;
+    let name = format!("Placement {{ server: {server}, slot: {slot:?} }}");
+    Digest::of_parts([prefix.as_bytes().as_slice(), name.as_bytes()])
+}
+
 /// Returns the hash of the prompt's prefix, or `None` if the prompt is shorter than [`PREFIX_BYTES`].
 fn prefix_hash(request: &ModelRequest) -> Option<Digest> {
     let tools = request.tools.iter().map(|tool| tool.description.as_str());
@@ -131,4 +136,28 @@ fn prefix_hash(request: &ModelRequest) -> Option<Digest> {
         .chain(request.messages.iter().map(Message::text));
     let start: Vec<u8> = texts.flat_map(str::bytes).take(PREFIX_BYTES).collect();
     (start.len() == PREFIX_BYTES).then(|| Digest::of_parts([request.model.name().as_bytes(), &start]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rendezvous_hash_is_the_released_one() {
+        let prefix = Digest::of(b"prefix");
+        let released = Digest::of_parts([
+            prefix.as_bytes().as_slice(),
+            b"Placement { server: 1, slot: Some(2) }",
+        ]);
+        assert_eq!(
+            rendezvous_hash(
+                prefix,
+                ServerPlacement {
+                    server: 1,
+                    slot: Some(2)
+                }
+            ),
+            released
+        );
+    }
 }

@@ -17,10 +17,10 @@ BROKEN = 2
 NOT_CALLED = 65
 
 
-def verdict(value: Any) -> Any:
-    if value is None:
+def verdict(value: Any, is_condition: bool = False) -> Any:
+    if value is None or (is_condition and value in ("", [])):
         raise TypeError(
-            "the check returned an expression that is None, as a failed search is: return True to accept, or the objections as text"
+            f"the check returned an expression that is {value!r}, as a failed search is: use `assert`, or append `or None` if that accepts"
         )
     return value
 
@@ -29,13 +29,19 @@ class GuardReturns(ast.NodeTransformer):
     """Makes a check fail if it returns a computed `None`. Otherwise `return re.search(..)` would accept what it does not match."""
 
     def guard(self, value: ast.expr) -> ast.expr:
+        operands = value.values if isinstance(value, ast.BoolOp) else [value]
+        last = operands[-1]
+        is_text = isinstance(last, ast.JoinedStr) or (
+            isinstance(last, ast.Constant) and isinstance(last.value, str)
+        )
         if isinstance(value, ast.IfExp):
             value.body = self.guard(value.body)
             value.orelse = self.guard(value.orelse)
         elif isinstance(value, ast.BoolOp) and isinstance(value.op, ast.Or):
-            value.values[-1] = self.guard(value.values[-1])
-        elif not isinstance(value, ast.Constant):
-            call = ast.Call(ast.Name("_anthill_verdict", ast.Load()), [value], [])
+            operands[-1] = self.guard(last)
+        elif not is_text and not isinstance(value, ast.Constant):
+            arguments = [value, ast.Constant(len(operands) > 1)]
+            call = ast.Call(ast.Name("_anthill_verdict", ast.Load()), arguments, [])
             return ast.fix_missing_locations(ast.copy_location(call, value))
         return value
 
@@ -55,9 +61,11 @@ def load(folder: str, name: str) -> Callable[..., Any]:
     name = name.replace("-", "_")
     with open(path, "rb") as file:
         tree = ast.parse(file.read(), path)
-    for node in tree.body if folder == "programs" else []:
-        if getattr(node, "name", None) == name:
-            GuardReturns().generic_visit(node)
+    if folder == "programs":
+        found = [node for node in tree.body if getattr(node, "name", None) == name]
+        if not found:
+            raise TypeError(f"define the check at the top level, with `def {name}`")
+        GuardReturns().generic_visit(found[-1])
     vars(module)["_anthill_verdict"] = verdict
     exec(compile(tree, path, "exec"), vars(module))
     function: Callable[..., Any] = getattr(module, name)

@@ -10,6 +10,7 @@ use anthill_bundle::folder::{
     AGENT_FOLDERS, Files, Layout, POLICY, PROGRAMS, ROLES, TOOLS, defines_function, is_ignored,
 };
 use anthill_contracts::fault::UserError;
+use anthill_contracts::job::wait::ARTIFACT_CHANGES;
 use anthill_contracts::text_file;
 use serde_json::Value;
 
@@ -129,6 +130,7 @@ fn is_part(name: &str, bytes: Option<&[u8]>, roles: RoleSource, files: &Files) -
     let Some((stem, ending)) = name.split_once('/').and_then(|(_, file)| file.rsplit_once('.')) else {
         return false;
     };
+    let is_readable = bytes.is_some();
     let bytes = bytes.unwrap_or_default();
     let text =
         text_file::decode(bytes.to_vec()).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());
@@ -145,13 +147,17 @@ fn is_part(name: &str, bytes: Option<&[u8]>, roles: RoleSource, files: &Files) -
     let has_artifacts = || {
         files.iter().any(|(path, bytes)| {
             let references = references(path, bytes);
-            references.contains("_artifact") || references.contains("proposes")
+            let mut words =
+                references.split(|character: char| !character.is_alphanumeric() && character != '_');
+            words.any(|word| word == "proposes" || ARTIFACT_CHANGES.contains(&word))
         })
     };
     match (name.split('/').next(), ending) {
         (Some(TOOLS), "toml") => is_own && text.contains("effect") || is_named(),
         (Some(TOOLS), "py") => is_own && text.contains("anthill:") || is_named(),
-        (Some("contracts"), "json") => (is_own || has_artifacts()) && is_schema(&text) || is_named(),
+        (Some("contracts"), "json") => {
+            (is_own || stem == "params" || has_artifacts()) && is_readable && is_schema(&text) || is_named()
+        }
         (Some("plans"), "toml") => is_own && text.contains("nodes") && text.contains("kind"),
         _ => false,
     }
@@ -159,25 +165,25 @@ fn is_part(name: &str, bytes: Option<&[u8]>, roles: RoleSource, files: &Files) -
 
 /// Whether a text is a JSON Schema, or a malformed attempt at one, which must be reported and not skipped.
 fn is_schema(text: &str) -> bool {
-    const KEYWORDS: [&str; 9] = [
-        "$schema",
-        "$ref",
-        "properties",
-        "required",
-        "items",
-        "enum",
-        "allOf",
-        "anyOf",
-        "oneOf",
-    ];
-    const TYPES: [&str; 6] = ["object", "array", "string", "number", "integer", "boolean"];
+    const KEYWORDS: &str = "$schema $id $ref $defs $comment definitions title description default examples type properties required \
+        additionalProperties patternProperties items enum const format pattern allOf anyOf oneOf not";
+    let is_keyword = |key: &str| KEYWORDS.split(' ').any(|keyword| keyword == key);
     match serde_json::from_str::<Value>(text) {
-        Ok(schema) => {
-            KEYWORDS.iter().any(|key| schema.get(key).is_some())
-                || TYPES.iter().any(|name| schema["type"] == *name)
-                || schema["type"].is_array()
+        Ok(Value::Object(schema)) => {
+            let has = |key, part| {
+                schema
+                    .get(key)
+                    .and_then(Value::as_str)
+                    .is_some_and(|value| value.contains(part))
+            };
+            has("$schema", "json-schema.org")
+                || has("type", "object")
+                || has("type", "array")
+                || schema.get("properties").is_some_and(Value::is_object)
+                || schema.keys().all(|key| is_keyword(key))
         }
-        Err(_) => KEYWORDS.iter().chain(&TYPES).any(|word| text.contains(word)),
+        Ok(_) => false,
+        Err(_) => text.split('"').nth(1).is_none_or(is_keyword),
     }
 }
 
