@@ -72,9 +72,10 @@ pub struct Reservation {
 pub enum AgentEvent {
     /// Requests budget for a step.
     Reserve(Reservation),
-    /// Like [`Self::Reserve`], for a step that only reads the job's documents in this process. Such a step is free and
-    /// has no side effects, so it may be granted before its reservation is durable. Calls of the model endpoint also
-    /// use this, because [`Self::SendingRequest`] makes their reservation durable before they are sent.
+    /// Like [`Self::Reserve`], for a step that only reads the job's documents in this process. Such a step is
+    /// free and has no side effects, so it may be granted before its reservation is durable. Model endpoint
+    /// calls also use this variant, because [`Self::SendingRequest`] makes their reservation durable before
+    /// they are sent.
     ReserveRead(Reservation),
     /// Like [`Self::Reserve`], for a model call that runs concurrently with others of its task. If the full amount is
     /// not available immediately, the request is rejected with no other effect.
@@ -85,7 +86,7 @@ pub enum AgentEvent {
     ReservationLowered(StepId, Amount),
     /// Claims the named piece of work in this step. The agent waits for the decision.
     Claim(StepId, String),
-    /// The agent is ready to make this tool call, and waits for an order.
+    /// The agent is ready to make this tool call, and waits for a `CallOrder` from the lead.
     CallRequested(Arc<CallIntent>),
     /// The agent has sent or probed its write as ordered, and waits for the next order.
     WriteAttempted(WriteOutcome),

@@ -42,8 +42,8 @@ pub fn parse_answer(text: &str, contract: &Contract) -> Result<Value, Vec<Violat
             let value = found.values.into_iter().nth(position).unwrap_or_default();
             Ok(contract.strip_lessons(value))
         }
-        // After a syntax error, the remaining objects are fragments of the broken one, so their violations would be
-        // misleading.
+        // After a syntax error, the remaining objects are fragments of the malformed one, so their violations
+        // would be misleading.
         None => match (found.error, found.values.last()) {
             (None, Some(last)) => Err(contract.violations(last)),
             (flawed, _) => Err(vec![violation(

@@ -30,7 +30,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum number of crashes that one request may cause. Crashes before the request is dequeued do not count.
 const CRASHES_MAX: u32 = 3;
 
-/// Mailbox capacity, which covers one request per agent plus the versions that the lead has journaled meanwhile.
+/// Mailbox capacity: enough for one request per agent, plus the lead's notifications of journaled versions.
 const MAILBOX_CAPACITY: usize = 65_536;
 
 /// A handle to a job's blackboard. It remains valid when the actor restarts.
@@ -191,7 +191,8 @@ impl Actor for Blackboard {
     ) -> Result<(), ActorProcessingErr> {
         for (message, _permit) in mail.open() {
             match message {
-                // The caller may be gone. Its replacement posts again under the same key, or reads again.
+                // The caller may have stopped. The agent that replaces it posts again under the same key, or
+                // reads again.
                 BlackboardMessage::Post { version, reply } => {
                     let port = reply.start();
                     drop(port.send(board.post(&version)));

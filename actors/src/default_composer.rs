@@ -15,8 +15,8 @@ use anthill_contracts::ports::native::{
 use anthill_contracts::ports::sources::InputSources;
 use serde_json::{Map, Value, json};
 
-/// The material kind of a table row, and its key in the material's data. A row is not a piece, because pieces may be
-/// omitted from a prompt.
+/// The material kind of a table row, and the row's key in the material's data. A row is not stored as a
+/// `PromptPiece`, because pieces may be omitted from a prompt.
 pub(crate) const ROW: &str = "row";
 
 /// The key in the material's `words` that holds the name of its document or chunk.

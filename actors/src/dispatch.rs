@@ -1,7 +1,8 @@
 //! The protocol by which a lead decides, records and settles an agent's tool call.
 //!
-//! The agent makes no decisions. It states its intent, follows the lead's order and reports the outcome, until an order
-//! ends the exchange. Every write uses this protocol, as does any other call that a rule may apply to.
+//! The agent makes no decisions. It sends its intent, follows the lead's order and reports the outcome, until
+//! an order ends the exchange. Every write uses this protocol, as does any other call that a policy rule may
+//! apply to.
 
 use std::sync::Arc;
 
@@ -25,9 +26,10 @@ pub struct CallIntent {
     pub refusal: Option<String>,
     /// The question that the tool has just returned for this call, which must be shown to a person.
     pub question: Option<String>,
-    /// The declaration, if the agent's program runs the call itself.
+    /// The program's declaration of the call, if the program runs the call itself.
     pub declared_step: Option<DeclaredStep>,
-    /// For a delegation, the delegations that directly follow it in the same response and may start together with it.
+    /// If this call is a delegation, the delegations that directly follow it in the same response and may
+    /// start together with it.
     pub following: Vec<(ToolCallId, ToolCall)>,
     /// The blob that the lead ordered the agent to load.
     pub loaded: Option<Blob>,
@@ -59,9 +61,9 @@ pub enum CallOrder {
         /// Arguments that replace the agent's.
         edit: Option<Arc<Value>>,
     },
-    /// State the intent again after this many milliseconds.
+    /// Resend the intent after this many milliseconds.
     Wait(u64),
-    /// Load this blob and state the intent again with it.
+    /// Load this blob and resend the intent with the blob attached.
     Load(Digest),
     /// Record this as the step's outcome. The exchange ends.
     Return {
@@ -78,8 +80,8 @@ pub enum CallOrder {
         /// The tools and arguments of the later writes.
         later: Vec<(String, Digest)>,
     },
-    /// Record this blob as the step's outcome. It is the outcome of a step of the forked job or of a relay task. The
-    /// exchange ends.
+    /// Record this blob as the step's outcome. It holds the outcome of a step in the fork's parent job or in
+    /// a relay task. The exchange ends.
     Recorded(Digest),
     /// Record a page of these steps as the outcome of `expand`. The exchange ends.
     Page(Vec<StepRecord>),

@@ -236,7 +236,8 @@ impl ExecutorState {
             .as_ref()
             .filter(|_| TOOLS.contains(&call.tool.as_str()));
         let seconds = seconds.or_else(|| Some(copy?.time_max()));
-        // A hallucinated tool name cannot use up a label, because the agent rejects such a call first.
+        // A hallucinated tool name cannot exhaust the limited set of metric labels, because the agent rejects
+        // such a call first.
         let label = labels::TOOLS.of_tenant(&context.setting.tenant, &call.tool);
         let turns = &self.arguments.slots;
         let clock = Arc::clone(turns.clock());
@@ -246,7 +247,8 @@ impl ExecutorState {
         };
         let toolbox = Arc::clone(&self.arguments.toolbox);
         let places = Arc::clone(places);
-        // In a workspace, a failed call may succeed after any edit.
+        // Guards do not apply to built-in tools in a workspace, where a failed call may succeed after any
+        // edit.
         let is_guarded = own.is_some() || context.workspace.is_none();
         let guards = self.arguments.guards.clone().filter(|_| is_guarded);
         let kept = self.cache.clone();
@@ -265,7 +267,8 @@ impl ExecutorState {
                 let running = with_observer(watch, run_with_timeout(&*toolbox, time_max, context, call));
                 let running = with_slot(&places, tenant, job_id, with_metrics(&*clock, label, running));
                 match key {
-                    // Boxed, because this large future would otherwise inflate that of every uncached call.
+                    // Boxed, because this large future would otherwise also enlarge the future of every
+                    // uncached call.
                     Some(key) => Box::pin(kept.get_or_run(key, running)).await,
                     None => running.await,
                 }

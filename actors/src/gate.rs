@@ -64,9 +64,9 @@ pub struct CallOrigin {
     pub role: Option<String>,
     /// The job's priority, from 1 (highest) to 5 (lowest).
     pub priority: u8,
-    /// Whether other agents of the job are waiting for budget. Set only if this agent's next step was reserved before
-    /// it started. The others may need what that step leaves unspent, so this agent must not wait for their slots
-    /// meanwhile.
+    /// Whether other agents of the job are waiting for budget. Set only if this agent's next step was
+    /// reserved before the agent started. The others may need the unspent part of that reservation while they
+    /// hold slots, so this agent must not wait for a slot meanwhile.
     pub has_budget_waiters: Option<watch::Receiver<bool>>,
 }
 
@@ -161,8 +161,8 @@ impl Gate {
         }
     }
 
-    /// Waits until an SDK worker leases the task, or returns `None` if no worker can connect. `reserved` identifies the
-    /// task if its handler may still be running.
+    /// Waits until an SDK worker leases the task, or returns `None` if no worker can connect. `reserved` is
+    /// the task's ID if a worker may still be running its handler; that worker is then preferred.
     pub async fn worker(
         &self,
         origin: &CallOrigin,
@@ -170,7 +170,8 @@ impl Gate {
         worker: &WorkerRun,
         reserved: Option<TaskId>,
     ) -> Result<Option<Listener>, Box<Blocker>> {
-        // The client of an endpoint call does not reconnect after a restart.
+        // A model endpoint call never waits for a worker, because its client does not reconnect after a
+        // restart.
         let Some(parts) = self
             .0
             .as_ref()
@@ -226,8 +227,8 @@ impl Gate {
         }))
     }
 
-    /// Runs a model request that costs at most `worst`. `asking` receives the handle through which the provider
-    /// acquires slots before each try.
+    /// Runs a model request that costs at most `worst`. `asking` makes the request, and receives the
+    /// scheduler from which the provider acquires slots before each try.
     pub async fn call_model<F>(
         &self,
         origin: &Arc<CallOrigin>,
@@ -254,8 +255,8 @@ impl Gate {
                 .await??;
             waits.set_reserved(draw.reserved());
             let mut request = pin!(asking(Arc::<RequestAdmission>::clone(&waits)));
-            // Declared after the request so that it is dropped first, while it can still see whether the request is at
-            // the provider.
+            // Declared after `request` so that it is dropped first, while it can still tell whether the
+            // request has been sent to the provider.
             let call = ReservedCall::new(draw, &waits);
             let reply = tokio::select! {
                 biased;
@@ -357,7 +358,8 @@ impl Gate {
         }
     }
 
-    /// Runs work that an agent has already started, such as listening to its program, unless an operator kills it.
+    /// Runs work that an agent has already started, such as reading its program's output, unless an operator
+    /// kills it.
     pub async fn run_unless_killed<T>(
         &self,
         origin: &CallOrigin,

@@ -29,7 +29,8 @@ mod listener;
 pub use listener::Listener;
 pub(crate) use listener::{NOT_UTF8, run_filter};
 
-/// Maximum number of queued requests. The `done` that the others are waiting for, and one `fail`, are always accepted.
+/// Maximum number of queued requests. One more is accepted if it lets an open exclusive step proceed, and one
+/// `fail` is always accepted.
 const QUEUED_MAX: usize = 64;
 
 /// Total size of the queued requests above which new ones are rejected.
@@ -97,7 +98,8 @@ struct InboxRequest {
     path: String,
     deltas: Option<DeltaSink>,
     slot: ResponseSlot,
-    /// If postponed, the number of answered requests at that time, and the deadline for another one to be answered.
+    /// Set if the request is postponed: the value of `answered` at that time, and the deadline for another
+    /// request to be answered.
     postponed: Option<(u64, Duration)>,
 }
 
@@ -316,7 +318,7 @@ impl TaskInbox {
         }
     }
 
-    /// Returns the queued calls of a tool that may run now.
+    /// Returns the queued calls of `tool` that no open exclusive step blocks.
     pub(crate) fn calls_of(&self, tool: &str) -> Vec<ToolCallRequest> {
         let state = self.lock();
         let admitted = state.queue.iter().filter(|request| {
@@ -396,7 +398,8 @@ impl TaskInbox {
                 AgentEvent::Blocked(_) | AgentEvent::Stopped => true,
                 AgentEvent::Failed { failure } => match failure.reason {
                     ReasonCode::Diverged => false,
-                    // Stopping the handler would put its open write in doubt.
+                    // Suspend instead of ending while an exclusive step is open, because stopping the handler
+                    // would put its write in doubt.
                     ReasonCode::BudgetExhausted(_) => !state.exclusive.is_empty(),
                     ReasonCode::ProgramFailed => failure.concerns_job && !state.exclusive.is_empty(),
                     _ => failure.concerns_job,
@@ -442,7 +445,7 @@ impl TaskInbox {
             .map(|request| request.slot)
             .chain(state.detached.drain(..))
         {
-            // Each slot is set once.
+            // An error means that the slot already has a response.
             let _ = slot.set(Err(reason.clone()));
         }
         self.arrived.notify_one();
@@ -483,7 +486,8 @@ impl TaskInbox {
                     .iter()
                     .enumerate()
                     .filter(|(_, request)| state.admits(&request.kind, &request.path));
-                // Handle other requests before model calls, so that the model calls they lead to can run concurrently.
+                // Handle other requests before model calls, so that any further model calls that they trigger
+                // can run concurrently.
                 let first = admitted
                     .map(|(place, request)| {
                         (

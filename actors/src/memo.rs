@@ -26,7 +26,7 @@ const MEMO_VERSION: u32 = 2;
 pub enum MemoInput<'a> {
     /// One item of a list.
     Item(&'a MapItem),
-    /// The outputs of other tasks, or documents that the task finds by itself.
+    /// The outputs of other tasks, or documents that the task finds by itself, treated as a single input.
     Whole {
         /// The digests of the outputs that the task builds on, in task order.
         bodies: &'a [Digest],
@@ -115,8 +115,8 @@ pub fn memo_key(
 /// Returns the hash of everything that a row's result depends on, other than its cells, its model and its tools'
 /// results.
 ///
-/// Returns `None` if rows coordinate with each other, or if an unversioned worker's code may have changed and the table
-/// has no key that requests one run per row.
+/// Returns `None` if rows coordinate with each other, or if an unversioned worker, whose code may have
+/// changed, runs them. The latter is allowed if the table has a `key`, which requests one run per row.
 pub fn row_context(
     spec: &JobSpec,
     node: &PlanNode,
@@ -192,7 +192,7 @@ fn known_answers<'a>(spec: &'a JobSpec, input: MemoInput<'a>) -> Option<Vec<&'a 
 fn candidate_models(spec: &JobSpec, role: &RoleSpec) -> Value {
     match spec.models_of(Some(role)) {
         [] => json!(spec.default_model(Some(role))),
-        // Any of them may produce the final result, even if the job learns nothing about them.
+        // Any of these models may produce the final result, even if the job does not learn which is best.
         models => json!(models),
     }
 }
@@ -215,7 +215,7 @@ fn input_parts(role: &ReadyRole, input: MemoInput<'_>) -> Value {
             let documents = coverage.listing.documents.iter();
             let documents: Vec<Value> = documents
                 .map(|document| match document.extracted {
-                    // Citations refer to its pages and its full text.
+                    // Citations refer to an extracted document's pages and full text, so include its digest.
                     Some(_) => json!([document.path, document.digest]),
                     None => json!([document.path, document.encoding]),
                 })

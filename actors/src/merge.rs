@@ -100,8 +100,8 @@ fn versions_behind(history: &[Arc<ArtifactVersion>], base: Digest) -> Option<usi
     if let Some(place) = present.iter().rposition(|version| version.body == base) {
         return Some(present.len() - place - 1);
     }
-    // Work that the owner reused from an earlier job has no version, but the first change to it records its digest as
-    // the base.
+    // An artifact reused from an earlier job has no version of its own, but the first change to it records
+    // its digest as the base.
     let first = present.first().and_then(|version| version.change.as_ref());
     let is_first = first.is_none_or(|change| change.base == base);
     (own.is_none() && is_first).then_some(present.len())
@@ -178,7 +178,8 @@ fn merge_lists(base: &[Value], [newest, proposed]: [&[Value]; 2]) -> Option<Vec<
             .map(|entry| canonical_json(entry) + "\n")
             .collect::<String>()
     });
-    // Equal additions conflict, because only the author knows whether one is a second vote or the same fix.
+    // Identical additions conflict, because only the author knows whether a duplicate is intended (a second
+    // vote) or not (the same fix).
     merge_entries(&lines, [newest, proposed], |earlier, later| {
         let is_new = !later.iter().any(|entry| earlier.contains(entry));
         is_new.then(|| [earlier, later].concat())

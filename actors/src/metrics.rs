@@ -130,8 +130,8 @@ const LABELED_COUNTERS: [(&str, &str, &[&str]); 2] = [
     (REVIEWS_TOTAL, "verdict", &["accepted", "rejected"]),
 ];
 
-/// Creates the series up front. A counter that first appears with its first event shows no increase, so its alert would
-/// not fire.
+/// Creates the series up front. A counter that is created by its first increment shows no increase, so its
+/// alert would not fire.
 fn init_series() {
     for name in [ARTIFACT_VERSIONS_TOTAL, CUT_OFF_CALLS_TOTAL] {
         counter!(name).increment(0);
@@ -213,7 +213,7 @@ pub(crate) fn holds(count: usize) {
     gauge!(HOLDS).set(count as f64);
 }
 
-/// `of` is `all` or `tenant`.
+/// Records the highest active degradation level. `of` is `all` or `tenant`.
 pub(crate) fn degraded(of: &'static str, level: DegradationLevel) {
     gauge!(DEGRADED_LEVELS, "of" => of).set(u8::from(level));
 }

@@ -4,8 +4,8 @@
 //! can fix them: a model receives them in its next request, and a person reads them. Leaving it to the lead to find
 //! errors at run time would waste the work of every node before the first error.
 //!
-//! A job's result is the output of the one plan node that no other depends on. If a role requires it, a `check` node
-//! verifies its work before that leaves the job.
+//! A job's result is the output of the one plan node that no other depends on. If a role requires
+//! verification, a `check` node verifies its work before it becomes part of the result.
 
 use std::sync::Arc;
 

@@ -1,13 +1,13 @@
 //! The pure state machine for a role that a program runs. Each of the program's requests is either replayed, or
 //! reserved, run and recorded.
 //!
-//! A restarted program repeats its requests from the start. Requests are matched with the journal by digest, and
-//! identical ones by order, so parallel requests can replay in any order. An unrecorded request runs live, unless a
-//! recorded write has not been replayed yet, because a program that has diverged could repeat that write in another
-//! form.
+//! A restarted program repeats its requests from the start. Requests are matched with the journal by digest,
+//! and identical ones by order, so parallel requests can replay in any order. An unrecorded request runs live
+//! only once all recorded writes have been replayed, because a program that has diverged could repeat such a
+//! write in another form.
 //!
-//! A step's label names its enclosing steps. A step with a recorded outcome does not run again, so the requests inside
-//! it count as replayed.
+//! A step's label contains the path of its enclosing steps. A step with a recorded outcome does not run
+//! again, so the requests inside it count as replayed.
 //!
 //! Repeated calls do not indicate a stall, because a program may make the same lookup for each row of a table. Its
 //! budget and timeout limit its calls, and it counts as stalled only if it resubmits work that was already rejected.
@@ -115,7 +115,8 @@ pub enum ReplayDecision {
 pub struct Mismatch {
     /// The sequence number and blob digest of the recorded request to compare it with.
     pub expected: Option<(u32, Digest)>,
-    /// The tool of a recorded write that has not been replayed. If `None`, the request runs live when it is retried.
+    /// The tool of a recorded write that has not been replayed. If `None`, the mismatch is harmless, and the
+    /// request runs live when it is retried.
     pub write: Option<String>,
 }
 
@@ -244,8 +245,9 @@ impl ProgramLoop {
             .collect()
     }
 
-    /// Marks as replayed the calls with these digests, all steps inside them, and the first `replies` model replies
-    /// outside them, and returns their answers. If any of them is not recorded, changes nothing and returns `None`.
+    /// Skips the requests that a still-running program has already had answered, and returns their answers.
+    /// These are the calls with the digests in `calls`, all steps inside them, and the first `replies` other
+    /// model replies. If any of them is not recorded, changes nothing and returns `None`.
     pub fn resume(&mut self, replies: usize, calls: &[Digest]) -> Option<Vec<RuntimeMessage>> {
         let mut counts = BTreeMap::<Digest, usize>::new();
         let mut seen = Vec::new();
@@ -296,8 +298,8 @@ impl ProgramLoop {
         if !self.has_mismatched || self.writes.contains_key(&id) {
             return id;
         }
-        // A repeated model request gives its tool call a new ID, but it is still the write that a person approved or
-        // resolved.
+        // After a mismatch, a model call that runs live gives its tool call a new ID. Reuse the ID of an
+        // identical recorded write, because a person may have approved or resolved that write.
         let write = (call.tool.clone(), arguments_blob(&call.args).digest());
         let has_step = |id| {
             self.unreplayed
@@ -317,8 +319,8 @@ impl ProgramLoop {
         self.requested.insert(id);
     }
 
-    /// Returns how an unrecorded request diverges from the journal. Of the harmless mismatches, only the first is
-    /// reported.
+    /// Returns how an unrecorded request diverges from the journal. Mismatches that involve no pending write
+    /// are harmless, and only the first of them is reported.
     fn mismatch(&self, request: &ProgramRequest) -> Option<Mismatch> {
         let (call, writes) = match request {
             ProgramRequest::Model(_) => (None, false),
@@ -341,7 +343,8 @@ impl ProgramLoop {
         } else if has_key && expected.is_none() {
             None
         } else {
-            // An unlabelled write is compared by the lead with any recorded write that has no step yet.
+            // Consider only writes that have a step. The lead compares an unlabelled write with the recorded
+            // writes that have none yet.
             let mut calls = self.unreplayed.values().filter_map(|known| known.call.as_ref());
             calls.find_map(|call| self.writes.get(&call.id))
         };
@@ -443,7 +446,8 @@ impl ProgramLoop {
         self.next_seq
     }
 
-    /// Returns the ID of the next step. Work posted now derives its key from this ID.
+    /// Returns the ID of the next step. An artifact posted before that step derives its idempotency key from
+    /// this ID.
     pub fn next_id(&self) -> StepId {
         StepId::derive(self.task_id, self.next_seq)
     }

@@ -83,11 +83,11 @@ pub struct WorkOrder {
     pub answer_tokens_max: u32,
     /// Reasoning effort, temperature and tool choice.
     pub settings: ModelSettings,
-    /// Whether this is one of a map's tasks, whose prompts share a prefix.
+    /// Whether the task belongs to a `map` node, whose tasks share a prompt prefix.
     pub is_map_task: bool,
     /// Whether free text precedes the answer, in which case no schema can be enforced.
     pub thinks_aloud: bool,
-    /// The conversation in which the job is a turn, if any.
+    /// The conversation's context, if the job is a conversation turn.
     pub conversation: Option<Arc<TurnContext>>,
 }
 
@@ -153,12 +153,12 @@ impl WorkOrder {
     /// Adapts the order for a plan node's worker, which may call its role's tools and submit lessons.
     #[must_use]
     pub fn for_worker(self, spec: &JobSpec, node: &PlanNode, tools: &[ToolSpec]) -> Self {
-        // The built-in provider is a program, so it has no lessons to report.
+        // The built-in provider is not a language model, so it cannot write lessons.
         let writes_words = spec.model.provider() != ModelName::default().provider();
         // Lessons from unscored work are rejected, so requesting them would only waste tokens.
         let is_scored = node.review && (self.role.spec.has_verifier() || spec.review.opinion);
-        // Prompt version 1 also requests lessons in an end user's job, so that its recorded calls still match. Those
-        // lessons are discarded.
+        // Prompt version 1 requests lessons even in an end user's job, so that calls recorded with that
+        // version still match. Those lessons are discarded.
         let may_teach = spec.may_teach() && (self.roles.is_v1() || !spec.is_personal());
         Self {
             instructions: node.instructions.clone(),
@@ -270,7 +270,7 @@ impl WorkOrder {
         }
     }
 
-    /// Shows these turns of the model from which this one takes over.
+    /// Adds the turns of the previous model, from which this model takes over the task.
     #[must_use]
     pub fn with_earlier_turns(self, earlier_turns: Vec<ConversationTurn>) -> Self {
         Self {

@@ -143,7 +143,7 @@ impl Behavior for CriticBehavior {
             };
             let node = &self.task.node;
             if self.merge.get().is_some() && !node.review && node.kind != NodeKind::Check {
-                // The critic was started only for the merge.
+                // The node needs no review; the critic was started only to merge the workspace.
                 return Ok(PreparedWork::Done(self.verdict_event(CheckVerdict::default())));
             }
             let body = work.body.clone();
@@ -176,7 +176,8 @@ impl Behavior for CriticBehavior {
             // A critic prepares only once, and a second value would be identical.
             let _ = self.role_and_score.set((role, verdict.score_milli));
             let prompts = order.prompts()?;
-            // If another version was merged first, the review of the earlier merge does not apply to this one.
+            // If another version was merged in the meantime, a recorded review of the earlier merge does not
+            // apply to this one.
             let past = if self.proposal.get().is_some() || self.merge.get().is_some() {
                 self.task.past.since_request(&prompts.build_request(&[]))?
             } else {
@@ -327,7 +328,8 @@ impl CriticBehavior {
         Ok(verdict)
     }
 
-    /// Judges work in which the `quotes` check found nothing to verify.
+    /// Judges work that contains no quotation for the `quotes` check to verify. It may be rejected for
+    /// dropping its evidence if an earlier round failed that check, and otherwise passes with a warning.
     fn judge_unquoted(&self, author: &ReadyRole, body: &Blob) -> CheckVerdict {
         let mut earlier = self.task.earlier_reasons.iter();
         if earlier.any(|reason| *reason == ReasonCode::QuoteNotFound)
@@ -335,7 +337,7 @@ impl CriticBehavior {
         {
             return verdict;
         }
-        // The task that produced the work already has this warning.
+        // A `check` node adds no warning, because the task that produced the work already has it.
         if self.task.node.kind != NodeKind::Check {
             let _ = self.warning.set(TaskWarning::NoQuotation);
         }

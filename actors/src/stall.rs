@@ -1,11 +1,12 @@
 //! Detects stalled agents, which repeat the same calls with the same results, or resubmit an answer that was rejected
 //! for the same reasons.
 //!
-//! A call may return the same result twice, and from the third time it counts as fruitless. A new call decrements the
-//! fruitless count. A known call with a new result resets it, so that an agent can poll for a change. The attempt ends
-//! when the count reaches two. An agent is therefore stopped on the fourth identical call, or in the third round of two
-//! alternating calls, but never for rereading a list between files. Comparing only the last few calls is not enough,
-//! because one different call among them would hide a loop.
+//! A call may return the same result twice; each further repetition increments the fruitless count. A new
+//! call decrements the count. A known call with a new result resets it, so that an agent can poll for a
+//! change. The attempt ends when the count reaches two. An agent is therefore stopped on the fourth identical
+//! call, or in the third round of two alternating calls, but not for listing a directory again between file
+//! reads. Comparing only the last few calls is not enough, because one different call among them would hide a
+//! loop.
 //!
 //! Only a model's calls are counted, because a program loops over data on purpose. Identical calls in one reply count
 //! once, because the model requested them all before seeing a result.

@@ -139,7 +139,7 @@ pub struct AgentArguments {
     pub round: u32,
     /// Maximum number of times that rejected work may be revised.
     pub rounds_max: u32,
-    /// Whether the agent's model is already a fallback, and so has none itself.
+    /// Whether the agent's model is already a fallback, in which case it cannot fall back again.
     pub is_fallback: bool,
     /// Whether the output limit must not be lowered.
     pub needs_full_limit: bool,
@@ -182,8 +182,8 @@ pub trait Behavior: Send + Sync {
     /// Must be deterministic and free of side effects, because a resumed agent calls it again for earlier answers.
     fn compose<'a>(&'a self, ports: &'a AgentPorts, answer: &'a AgentAnswer) -> BoxFuture<'a, ComposeResult>;
 
-    /// Converts a program's output into the agent's final report, or returns its violations. `by` holds the ID of the
-    /// program's next step and its proposed lessons. Must be free of side effects.
+    /// Converts a program's output into the agent's final report, or returns its violations. `by` holds the
+    /// ID of the program's next step and the lessons that the program proposed. Must be free of side effects.
     fn compose_work<'a>(
         &'a self,
         ports: &'a AgentPorts,

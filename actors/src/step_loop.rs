@@ -224,7 +224,8 @@ pub struct StepLoop<P> {
 enum StepLoopState {
     Reserving(StepId, StepAction),
     Executing(StepId, StepAction),
-    /// The first step is being recorded, and the reservation for the second has been requested.
+    /// The step with the first ID is being recorded, and the reservation for the following step has been
+    /// requested.
     Recording(StepId, (StepId, StepAction)),
     Concluding,
     Ended,
@@ -469,7 +470,8 @@ impl<P: RequestBuilder> LoopConversation<P> {
             return LoopDecision::Continue;
         }
         if reply.is_too_long() {
-            // When replaying under a smaller context window, the request may already be as short as possible.
+            // During replay with a smaller context window, the request may already be as short as possible,
+            // so there is no lower limit.
             if let Some(limit) = self.prompts.lower_limit(&self.turns) {
                 self.turns.extend([
                     ConversationTurn::TooLong(limit),
@@ -542,7 +544,8 @@ impl<P: RequestBuilder> LoopConversation<P> {
         } else {
             self.stalls.record_call(call, &output.text)
         };
-        // If the next request will instruct the agent to answer, only a repetition after that ends the attempt.
+        // Ignore a stall if the next request will instruct the agent to answer. Only a repetition after that
+        // instruction ends the attempt.
         let is_told_first = self.pending_calls.is_empty() && self.searches.is_answer_due();
         LoopDecision::from_stall(seen.filter(|_| !is_told_first))
     }
@@ -586,7 +589,8 @@ impl<P: RequestBuilder> LoopConversation<P> {
         }
     }
 
-    /// Starts a new conversation, unless a failed try has just started one.
+    /// Starts a new conversation, unless the last turn already started one, as it may have before a failed
+    /// try.
     fn start_conversation(&mut self) {
         if self.turns.last() != Some(&ConversationTurn::NewConversation) {
             self.turns.push(ConversationTurn::NewConversation);

@@ -288,7 +288,7 @@ impl Behavior for WorkerBehavior {
             let material = composition.material();
             let started = self.start_program(ports, &role, &material).await?;
             let node = self.node_with_instructions(ports).await?;
-            // An attempt prepares only once, and a second run would produce the same value.
+            // An attempt prepares only once, and a second preparation would produce the same value.
             let gather = |tools| {
                 let role = Arc::clone(&role);
                 let _ = self.inputs.set(WorkerInputs {
@@ -452,7 +452,8 @@ impl WorkerBehavior {
         }
     }
 
-    /// Makes the worker post a person's result instead of producing one, unless it has already started work.
+    /// Makes the worker post a person's result instead of producing one, unless the task already has recorded
+    /// steps.
     #[must_use]
     pub fn with_correction(self, correction: Option<Vec<u8>>) -> Self {
         Self { correction, ..self }
@@ -588,7 +589,8 @@ impl WorkerBehavior {
         };
         let value = match inputs.role.contract(takes_lessons) {
             Some(contract) => answer::parse_answer(text, contract).map_err(|mut violations| {
-                // Version 1 prompts for a row do not include the schema.
+                // In prompt version 1, a table row's prompt does not include the schema, so add it to the
+                // rejection.
                 if self.task.spec.rows.is_some() && ports.roles.is_v1() {
                     violations.push(Violation {
                         reason: ReasonCode::ContractViolation,
@@ -682,7 +684,7 @@ impl WorkerBehavior {
         // The key depends only on the step and the content, which makes posting idempotent.
         let key = ToolCallId::derive(step_id, POST_ARTIFACT, &body.digest().to_string());
         let is_from_outside = !self.task.spec.inputs.is_empty()
-            // The origin of the task's inputs is unknown here.
+            // The origin of other tasks' outputs is unknown here, so treat them as external.
             || !self.task.inputs.is_empty()
             || self.task.node.part.is_some()
             || matches!(role.spec.run, RoleRunner::Program(_) | RoleRunner::Tool(_) | RoleRunner::Worker(_));

@@ -38,8 +38,8 @@ const HOPS_MAX: u32 = 8;
 const TURNS_MAX: usize = 50;
 /// The number of recent turns that are left out of a summary, unless they are long.
 const UNSUMMARIZED_TURNS: usize = 2;
-/// A history shorter than this does not lower the context limit when a prompt is too long, because a long result may
-/// have been the cause.
+/// Minimum context limit that is inferred from a prompt that was too long. If the history is shorter, a long
+/// result may have been the cause.
 const CONTEXT_TOKENS_MIN: usize = 2048;
 /// Minimum length of a message or reply that may be split across summaries.
 const SPLIT_BYTES_MIN: usize = 2048;
@@ -110,7 +110,8 @@ pub struct ActiveTurn {
     pub spec: Arc<JobSpec>,
     /// The job's ID, once its submission is logged.
     pub job_id: Option<JobId>,
-    /// The frame of the last logged wait, or 0 for a wait before the job was submitted.
+    /// The job's frame number at its last logged pause, or 0 if the turn had to wait before its job was
+    /// submitted.
     pub pause: Option<u64>,
     /// The reason for cancelling the turn, if it was stopped.
     pub stop: Option<String>,
@@ -124,7 +125,8 @@ impl ActiveTurn {
     /// settings.
     pub fn submitter(&self) -> Caller {
         let sender = &self.sender.caller;
-        // Apart from path access, owner rights only add the ability to share knowledge with all tenants.
+        // Besides path access, owner rights allow sharing knowledge with all tenants. Withhold them if the
+        // sender would gain that.
         let would_gain = sender.tenant.is_some() && self.spec.knowledge.share == Visibility::Public;
         Caller {
             is_owner: sender.is_owner || self.has_owner_settings && !would_gain,
@@ -333,7 +335,7 @@ impl ConversationState {
             .min()
             .or_else(|| {
                 let keep = self.settings.as_ref()?.keep?.0;
-                // Rounded up, so that most turns need no new timer.
+                // Round the expiry time up, so that most turns need no new timer.
                 self.context
                     .now
                     .0
@@ -521,7 +523,8 @@ impl ConversationState {
             .iter()
             .filter(|(name, reminder)| context.reminders.get(*name) != Some(reminder))
         {
-            // After a restore from backup this turn may be a rerun, whose reminder was due earlier the first time.
+            // Count from the chain's start instead of using the due time. After a restore from backup this
+            // turn may be a rerun, and the original run's reminder was due earlier.
             let delay = reminder.due.0.saturating_sub(context.now.0);
             let sender = Sender {
                 since: turn
@@ -568,7 +571,8 @@ impl ConversationState {
         if end.status == JobStatus::Succeeded && turn.stop.is_none() {
             self.last_completed = turn.seq;
         }
-        // If the turn failed even with less history, its own message was the cause.
+        // Lower the limit only if the turn succeeded with less history. Otherwise its own message was too
+        // long.
         if feedback.was_too_long && end.status == JobStatus::Succeeded {
             self.lower_context_limit(
                 Some(bytes_of(shown) / 4).filter(|tokens| *tokens >= CONTEXT_TOKENS_MIN),

@@ -124,7 +124,7 @@ pub struct NodeArguments {
     pub answer_tool: ToolSpec,
     /// Opens a job's inputs.
     pub open_sources: OpenSources,
-    /// The default bundle, and the means to load and run bundles.
+    /// The default bundle, and the dependencies for loading and running bundles.
     pub bundles: BundlePorts,
     /// The gate that agents pass before they start and before each call.
     pub gate: Gate,
@@ -348,7 +348,7 @@ impl Node {
                 .learn_prior(&spec, bundle.roles.bundle(), provenance.teaches_as)
                 .await
             {
-                // The bundle's next job will add them.
+                // The next job that uses this bundle will add its lessons.
                 Err(KnowledgeError::Away) => {
                     tracing::warn!(%job_id, "the job starts without its bundle's lessons");
                 }
@@ -694,7 +694,7 @@ impl Node {
     /// limit.
     fn check_models(&self, spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
         let asking = planner::roles_using_models(spec, roles);
-        // A model may also be needed to write the plan.
+        // With `Shape::Model`, a model writes the plan even if no role uses one.
         if asking.is_empty() && spec.shape != Shape::Model {
             return Ok(());
         }

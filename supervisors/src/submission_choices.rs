@@ -36,7 +36,7 @@ const TYPICAL_CALL_TOKENS: [f64; 2] = [1500.0, 500.0];
 pub struct Chooser<'a> {
     pub spec: &'a JobSpec,
     pub roles: &'a Roles,
-    /// The job's input documents. Needed only if its shape is advised.
+    /// The job's input documents. Needed only with `shape = "advised"`.
     pub listed: Option<&'a InputListing>,
     /// The source of model prices and provider health.
     pub models: &'a dyn Models,

@@ -63,8 +63,8 @@ impl Default for JobProgress {
 }
 
 impl JobProgress {
-    /// Creates the progress channels for a job. The delta queue is allocated up front, so a plain call gets a small
-    /// one: its client has a separate stream.
+    /// Creates the progress channels for a job. The delta queue is allocated up front, so a plain model call
+    /// gets a small one, because its client receives deltas through a separate stream.
     pub(crate) fn for_job(job_id: JobId) -> Self {
         Self::with_backlog(if job_id.is_call() { CALL_LIVE_MAX } else { LIVE_MAX })
     }

@@ -1,9 +1,9 @@
 //! The fact archive: the copy of all facts in a cluster's database.
 //!
-//! A batch is written to the archive first, then to the node's store, and only then sent to peers. The archive
-//! therefore has every stream without gaps, and records an outcome in the same transaction as the facts that count it.
-//! If another node has already counted one of a batch's outcomes, the batch is stored nowhere and the actor restarts
-//! from its store.
+//! A batch is written to the archive first, then to the node's store, and only then sent to peers, so no fact
+//! stream in the archive has gaps. The archive records that a run's outcome was counted in the same
+//! transaction as the resulting facts. If another node has already counted one of a batch's outcomes, the
+//! batch is stored nowhere and the actor restarts from its store.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -152,8 +152,8 @@ impl ArchiveClient {
 }
 
 impl KnowledgeState {
-    /// Merges the whole archive, and queues the facts that it lacks. Must run before the first write, because a crash
-    /// may have left the node's last batch only in the archive.
+    /// Merges the whole archive, and queues the local facts that the archive lacks. Must run before the first
+    /// write, because a crash may have left the node's last batch only in the archive.
     pub(super) async fn reconcile(&mut self) -> Result<(), KnowledgeError> {
         let Some(archive) = self.arguments.archive.clone() else {
             return Ok(());
@@ -270,12 +270,12 @@ impl KnowledgeState {
         self.arguments.archive.is_some() && self.write_error == Some(KnowledgeError::Away)
     }
 
-    /// Takes the queued changes and returns a future that archives them. It must succeed before their batch is
-    /// committed.
+    /// Takes the queued changes and returns a future that archives them. That future must succeed before the
+    /// batch is committed to the node's store.
     pub(super) fn take_archive_write(&mut self) -> impl Future<Output = Result<(), KnowledgeError>> + use<> {
         let archive = self.arguments.archive.clone();
         let changes = mem::take(&mut self.archive_queue);
-        // The node's number is random.
+        // The node's number is random, so IDs from different nodes are unlikely to collide.
         let node = self.node;
         let id = (self.node ^ self.now()).cast_signed();
         async move {

@@ -8,7 +8,8 @@ use anthill_signals::facts::codec::VERSION_END;
 
 use crate::write_batch::WriteBatch;
 
-/// Key prefix of a withdrawn version, followed by the version's key. The value records whether it has been unlearned.
+/// Key prefix of a withdrawn version, followed by the version's key. The value records whether the knowledge
+/// learned from it has been retracted.
 const WITHDRAWN_KEY: &[u8] = &[0xff, b'w'];
 /// Key prefix of a shipped lesson, followed by its id. The value is the version and the tenant.
 const SHIPPED_KEY: &[u8] = &[0xff, b'p'];

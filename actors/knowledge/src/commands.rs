@@ -63,8 +63,8 @@ pub struct KnowledgeReport {
 }
 
 impl KnowledgeReport {
-    /// Loads a report from `store`. The facts, node identity and stream versions come from the store, and everything
-    /// else from `opening`.
+    /// Loads a report from `store`. The facts, node identity and stream versions come from the store, and all
+    /// other settings from `opening`.
     pub async fn open(store: &dyn KnowledgeStore, opening: KnowledgeInit) -> Result<Self, KnowledgeError> {
         let kept = StoredKnowledge::load(store).await?;
         let (node, inc, versions) = kept
@@ -239,8 +239,8 @@ impl KnowledgeHandle {
         self.call(|reply| KnowledgeMessage::Import { facts, reply }).await
     }
 
-    /// Adds the prior lessons and strategies of a new job's bundle, as if a person of the job's tenant had contributed
-    /// them. Known ones are unaffected.
+    /// Adds the prior lessons and strategies of a new job's bundle, as if a person in the job's tenant had
+    /// contributed them. Signals that already exist are unaffected.
     pub async fn learn_prior(
         &self,
         spec: &JobSpec,
@@ -283,8 +283,8 @@ impl KnowledgeHandle {
         self.fleet.replication.send_replace(Some(exchange));
     }
 
-    /// Subscribes to the description of this node for its peers, which changes when a tenant is added. It has no node
-    /// number until replication has started.
+    /// Subscribes to the card that describes this node to its peers. The card changes when a tenant is added,
+    /// and has no node number until replication has started.
     pub fn card(&self) -> watch::Receiver<PeerCard> {
         self.fleet.card.subscribe()
     }

@@ -1,9 +1,10 @@
 //! Embeddings for recall. A task is embedded before the actor is called, and signals are embedded in background
 //! batches.
 //!
-//! The embedder may be a remote server, so nothing depends on it: a task or signal without a vector is matched by
-//! keywords. Batches shrink on failure, and each starts after the previous one. A text that no model accepts is thus
-//! eventually isolated, and an unavailable server receives only one text per tick.
+//! The embedder may be a remote server, so recall never depends on it: a task or signal without a vector is
+//! matched by keywords. Batches shrink on failure, and each continues from where the previous one ended. A
+//! text that the model rejects is thus eventually isolated, and an unavailable server receives only one text
+//! per tick.
 //!
 //! Vectors are stored alongside the facts, keyed by model and text, so a restart need not request them again. Errors
 //! are logged only by code, because a server's message may echo the text.
@@ -116,8 +117,8 @@ pub(super) struct EmbeddingContext<'a> {
 }
 
 impl EmbeddingProgress {
-    /// Restores the stored vectors, and deletes any whose signal is gone or whose model has changed. This is not called
-    /// without an embedder, so the vectors remain for a later process that has one.
+    /// Restores the stored vectors, and deletes any whose signal is gone or whose model has changed. A
+    /// process without an embedder skips this, so the vectors remain for a later process that has one.
     pub(super) fn restore(&mut self, context: &mut EmbeddingContext<'_>) {
         let maker = context.embedder.maker();
         let kept = std::mem::take(&mut self.stored);
@@ -153,8 +154,8 @@ impl EmbeddingProgress {
         self.in_flight = Some(task);
     }
 
-    /// Applies the embedder's response, and returns whether to start the next batch immediately. After a failure, it
-    /// starts with the next tick or new signal.
+    /// Applies the embedder's response, and returns whether to start the next batch immediately. After a
+    /// failure, the next batch waits for a tick or a new signal.
     pub(super) fn on_response(
         &mut self,
         context: &mut EmbeddingContext<'_>,
@@ -163,8 +164,8 @@ impl EmbeddingProgress {
     ) -> bool {
         self.in_flight = None;
         self.after = signals.last().map(|(id, _)| *id);
-        // A text without known tokens yields a zero vector. The placeholder has a different length and matches no task,
-        // so keywords decide.
+        // A text without known tokens yields a zero vector. Its placeholder has a different length and
+        // matches no task, so the signal is matched by keywords only.
         let or_placeholder = |numbers: Vec<i8>| {
             if numbers.iter().all(|number| *number == 0) {
                 vec![1]

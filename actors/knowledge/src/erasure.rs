@@ -33,7 +33,7 @@ impl KnowledgeHandle {
         result.await.map_err(|_| KnowledgeError::Away)
     }
 
-    /// Returns the jobs that have a stored lesson or task.
+    /// Returns the jobs from which a lesson or task text is stored.
     pub async fn teachers(&self) -> Result<BTreeSet<JobId>, KnowledgeError> {
         self.with_base(|base, _| (base.source_jobs(), Vec::new())).await
     }
@@ -44,7 +44,8 @@ impl KnowledgeHandle {
             .await
     }
 
-    /// Erases the signals that only the selected jobs have taught, and this node's copies of those jobs' tasks.
+    /// Erases the signals that were learned only from the selected jobs, and this node's copies of those
+    /// jobs' tasks.
     pub async fn erase(&self, teachers: ErasureFilter) -> Result<(), KnowledgeError> {
         self.with_base(move |base, now| ((), base.erase(&teachers, now)))
             .await
@@ -87,8 +88,8 @@ impl KnowledgeHandle {
         Ok(recalls)
     }
 
-    /// Removes erased signals from this node's receipts, and deletes the receipts that `work` covers. In the archive,
-    /// both kinds of receipt are deleted.
+    /// Removes erased signals from this node's receipts, and deletes the receipts that `work` covers. In the
+    /// archive, receipts that contain erased signals are deleted instead of edited.
     pub async fn clear_receipts(&self, work: Option<&ErasureFilter>) -> Result<(), KnowledgeError> {
         let erased = self.erased().await?;
         if erased.is_empty() && work.is_none() {

@@ -394,7 +394,8 @@ impl KnowledgeState {
         let tenant = FactOrigin::tenant_number(&receipt.tenant);
         let task = receipt.task_text().unwrap_or_default();
         let now = self.now();
-        // An agent cannot attach an established lesson to tasks that no checker has seen.
+        // An unchecked proposal may link its task only to a new or unchecked lesson, not to an established
+        // one.
         if proposer.is_checked || taken.is_new || self.base.is_unchecked(taken.signal, tenant) {
             let mut facts = self
                 .base

@@ -1,11 +1,11 @@
 //! The guard registry, which the executor consults before each tool call.
 //!
-//! The knowledge actor publishes the active guards and the executor reads them. Neither waits for the other, and if the
-//! actor is unavailable, the node continues with the guards that it has. The executor does not query the actor for each
-//! call, because no tool could then run while the actor is busy.
+//! The knowledge actor publishes the active guards and the executor reads them. Neither waits for the other,
+//! and if the actor is unavailable, the last published guards stay in effect. Querying the actor for each
+//! call would block all tools while it is busy.
 //!
-//! Probe results are not facts and stay on this node. The actor persists them alongside its facts, because a process
-//! that runs a single job would exit before a cool-down ends.
+//! Probe results are not facts and stay on this node. The actor persists the breakers alongside its facts,
+//! because a process that runs a single job exits before a cool-down ends.
 //!
 //! If guards may block, the registry also observes the results of calls to bundle tools. A tool that repeatedly fails
 //! to respond has an [outage](anthill_signals::choice::outage), which the actor collects from here and replicates to
@@ -248,8 +248,9 @@ impl GuardRegistry {
         }
     }
 
-    /// Registers a tenant whose run is about to start. Returns `true` if its guards must be published first: this node
-    /// has learned nothing for the tenant itself, but guards from elsewhere must apply from the first call.
+    /// Registers a tenant whose run is about to start. Returns `true` if its guards have not been published
+    /// yet and must be now: guards learned elsewhere apply from the first call, even if this node has learned
+    /// nothing for the tenant.
     pub fn register_tenant(&self, tenant: u128) -> bool {
         if self.book(tenant).is_some() {
             return false;
@@ -268,7 +269,7 @@ impl GuardRegistry {
             .iter()
             .copied()
             .chain(base.tenant_numbers())
-            // A resumed job calls tools without recalling again.
+            // Include the tenants of stored facts, because a resumed job calls tools without another recall.
             .chain(base.replica().origins().map(|origin| origin.tenant));
         let tenants = first_tenants(known);
         drop(callers);

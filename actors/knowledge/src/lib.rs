@@ -82,7 +82,7 @@ pub use verdicts::{JudgedRun, VerdictContext};
 
 type Reply<T> = RpcReplyPort<Result<T, KnowledgeError>>;
 
-/// The messages that the knowledge actor handles.
+/// A message to the knowledge actor.
 enum KnowledgeMessage {
     /// Serves a recall, or records the outcome of a run.
     Run {
@@ -189,7 +189,7 @@ enum KnowledgeMessage {
     },
     /// Internal: the maintenance timer has fired.
     Tick,
-    /// Internal: a survey has finished.
+    /// Internal: the background scan of all facts has finished.
     SurveyFinished {
         surveyed: Box<SurveyResult>,
     },
@@ -724,7 +724,7 @@ impl KnowledgeState {
             return;
         };
         let groups = self.arguments.groups.clone();
-        // This candidate node number is random at each start, so it can serve as a seed.
+        // The fallback node number in the arguments is random at each start, so it can serve as a seed.
         let seed = self.arguments.node;
         self.replicator = Some(Replicator::new(
             given,
@@ -736,8 +736,8 @@ impl KnowledgeState {
         self.schedule_round();
     }
 
-    /// Passes an input to the replicator. Does nothing after a failed write, because peers would otherwise retain facts
-    /// that this node loses.
+    /// Passes an input to the replicator. Does nothing after a failed write, or peers would receive facts
+    /// that this node will lose.
     fn on_gossip(&mut self, input: GossipInput) {
         let now = self.now();
         let is_round = matches!(input, GossipInput::Round);
@@ -811,8 +811,8 @@ impl KnowledgeState {
         self.persist_and_replicate(&facts);
     }
 
-    /// Adds changed breakers to the pending batch. A run concludes after its tool calls, so their effect on breakers is
-    /// durable no later than the conclusion.
+    /// Adds changed breakers to the pending batch. A run concludes after its tool calls, so the breaker
+    /// changes that they caused are durable no later than its conclusion.
     fn persist_breakers(&mut self) {
         let Some(service) = &self.arguments.guards else {
             return;

@@ -1,5 +1,5 @@
-//! The actor's periodic maintenance. For a large knowledge base, the survey that reads every fact runs on a blocking
-//! thread.
+//! The actor's periodic maintenance. The survey, a scan of every fact, runs on a blocking thread if the
+//! knowledge base is large.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,8 +85,8 @@ impl KnowledgeState {
             metrics::record_stats(&stats);
             self.schedule.stats_due = self.schedule.next_due(took, STATS_SHARE);
         }
-        // Versions can advance without a new fact, when a peer confirms that nothing is missing. Persist them, because
-        // a node only forwards facts that its versions cover.
+        // Stream versions can advance without a new fact, when a peer confirms that nothing is missing.
+        // Persist them, because a node forwards only the facts that its versions cover.
         if self.replicator.is_some() && self.base.versions() != self.persisted_versions {
             self.persist_node();
         }

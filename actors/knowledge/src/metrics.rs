@@ -33,7 +33,7 @@ pub const KNOWLEDGE_LIFT_RATIO: &str = "anthill_actors_knowledge_lift_ratio";
 /// The fraction of recently shown signals that had evidence from few runs.
 pub const KNOWLEDGE_NOVELTY_RATIO: &str = "anthill_actors_knowledge_novelty_ratio";
 
-/// Below this novelty the fleet has stopped trying anything new, and an alert is due.
+/// The alert threshold for novelty. Below it, the fleet has stopped trying new signals.
 pub const KNOWLEDGE_NOVELTY_RATIO_MIN: f64 = 0.01;
 
 /// The number of times that the knowledge about a kind of task was found to be outdated.
@@ -195,8 +195,8 @@ const LABELED_COUNTERS: [(&str, &str, &[&str]); 6] = [
     ),
 ];
 
-/// Initializes counters to zero. A counter that first appears with an event shows no increase, so its alert would not
-/// fire.
+/// Initializes counters to zero. A counter that is created by its first increment shows no increase, so its
+/// alert would not fire.
 fn init_counters() {
     for name in [KNOWLEDGE_GOSSIP_ENTRIES_TOTAL, KNOWLEDGE_WRITE_FAILURES_TOTAL] {
         counter!(name).increment(0);
@@ -213,7 +213,7 @@ fn init_counters() {
     }
 }
 
-/// Initializes the counter of a provider that a job may call to zero.
+/// Initializes the routed-runs counter to zero for a provider that a job may call.
 pub fn init_provider(name: &str) {
     counter!(KNOWLEDGE_ROUTED_RUNS_TOTAL, "provider" => name.to_owned()).increment(0);
 }

@@ -13,13 +13,13 @@ use anthill_contracts::stored;
 
 use crate::write_batch::WriteBatch;
 
-/// Key prefix of an open receipt; its holder, time and ID follow.
+/// Key prefix of an open receipt, followed by its holder's hash, its time and its ID.
 const OPEN_KEY: &[u8] = &[0xff, b'o'];
 
 /// Key prefix of a tenant's [`ExternalRecallStats`]; the tenant's number follows.
 const REPORTING_KEY: &[u8] = &[0xff, b'r'];
 
-/// A hash of a tenant and a caller.
+/// Identifies a receipt's holder: a hash of the tenant and the caller.
 type HolderHash = [u8; 8];
 
 type OpenEntry = (u64, ReceiptId);

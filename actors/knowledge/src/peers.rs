@@ -1,7 +1,7 @@
 //! Handles events and queries from the other nodes of a fleet.
 //!
-//! Peer links call the handle like any other port, and are independent of the actor. There is no intermediate actor,
-//! because it would be one more queue for a busy peer to fill.
+//! Peer links call the handle like any other port, so they are unaffected by actor restarts. There is no
+//! intermediate actor, because it would be one more queue for a busy peer to fill.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The storage format of the knowledge base.
 //!
-//! There is one row for the node itself, and one for each fact, signature by another node, guard that has blocked,
-//! embedding, job snapshot and undo log record. Receipts and their conclusions are stored as opaque bytes.
+//! There is one row for the node itself, and one for each fact, peer signature, guard breaker, embedding, job
+//! snapshot and undo log record. Receipts and their conclusions are stored as opaque bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,7 +72,7 @@ struct BreakerRow {
 /// The node's identity and stream versions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct NodeRow {
-    /// The node's number, which is part of all its origins.
+    /// The node's number, which is part of the origin of every fact that it writes.
     pub(super) node: u64,
     /// The incarnation in which the node's origins started.
     pub(super) inc: u32,
@@ -166,7 +166,7 @@ pub(super) struct StoredVerdict {
     /// every node.
     pub(super) at: u64,
     pub(super) node: u64,
-    /// Identifies a repeated verdict without storing its text.
+    /// A hash that detects a repeated verdict without storing its text.
     pub(super) digest: Digest,
     pub(super) lesson: Option<SignalId>,
 }
@@ -200,7 +200,7 @@ impl ConclusionRow {
         }
     }
 
-    /// Returns the run as it was credited, without its proposals.
+    /// Reconstructs the report for which the run was credited, without its proposals.
     pub(super) fn credited_report(&self, mut receipt: Receipt) -> RunReport {
         if let Some(used) = &self.used {
             receipt.credit_only(used);
@@ -398,8 +398,8 @@ impl StoredKnowledge {
     }
 }
 
-/// Fails if a newer release wrote the row and this one would overwrite it. Newer facts are not an error, because they
-/// are left untouched.
+/// Fails if a newer release wrote the row and this release would overwrite it. Fact rows from a newer release
+/// are not an error, because they are left untouched.
 fn check_not_newer(row: &FactRow) -> Result<(), KnowledgeError> {
     let what = "a row of `knowledge.db`";
     let value = row.value.as_deref().unwrap_or_default();

@@ -8,8 +8,8 @@ use anthill_contracts::knowledge::signal::Receipt;
 use super::KnowledgeHandle;
 use super::persistence::ConclusionRow;
 
-/// The capacity of the cache. It exceeds that of the mailbox, so that an entry outlives any queued store lookup that
-/// predates it.
+/// The capacity of the cache. It exceeds the mailbox's capacity, so an entry is not evicted while a store
+/// lookup that started before it is still queued.
 const RECENT_MAX: usize = 4 * KnowledgeHandle::WAITING_MAX;
 
 /// Recent receipts, each with whether its run has concluded.
@@ -17,7 +17,8 @@ const RECENT_MAX: usize = 4 * KnowledgeHandle::WAITING_MAX;
 pub(super) struct ReceiptCache {
     pub(super) receipts: HashMap<ReceiptId, (Receipt, bool)>,
     order: VecDeque<ReceiptId>,
-    /// The latest conclusions, which a store read may have missed. Each has a count of its entries in `written`.
+    /// The most recent conclusions, which a store read may not reflect yet. Each is paired with the number of
+    /// times that its ID occurs in `written`.
     conclusions: HashMap<ReceiptId, (ConclusionRow, usize)>,
     written: VecDeque<ReceiptId>,
 }

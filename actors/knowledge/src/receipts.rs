@@ -1,6 +1,7 @@
 //! Deletes receipts that have expired or whose jobs are gone.
 //!
-//! Receipts and jobs are in different files, so a crash could separate two writes. Each round therefore checks all receipts.
+//! Receipts and jobs are in different files and cannot be deleted atomically, so a crash may orphan receipts.
+//! Each round therefore checks all of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,7 @@ use anthill_contracts::ports::knowledge::{KnowledgeBatch, KnowledgeStore, Receip
 use super::pages::ReceiptPages;
 use super::persistence::decode_receipt;
 
-/// The rule for when receipts of existing jobs expire.
+/// Determines when the receipts of existing jobs expire.
 #[derive(Debug, Clone, Default)]
 pub struct ReceiptExpiry {
     /// Receipts issued before this time have expired.
@@ -24,7 +25,8 @@ pub struct ReceiptExpiry {
 /// Deletes the receipts that have expired or whose jobs are gone, and returns their count and size in bytes. With
 /// `dry_run`, only counts them.
 ///
-/// A corrupt or external receipt has no job, so only its age matters. `gone_among` is called once per page.
+/// A corrupt or external receipt has no job, so only its age matters. `gone_among` is called once per page,
+/// and returns which of the given jobs no longer exist.
 pub async fn collect_receipts<F: Future<Output = Result<BTreeSet<JobId>, UserError>>>(
     store: &dyn KnowledgeStore,
     expiry: &ReceiptExpiry,

@@ -1,8 +1,8 @@
 //! Replication of facts between nodes: drives the gossip state machine over a transport.
 //!
-//! Incoming facts pass through the knowledge base and are persisted like any others. Facts written by this node are
-//! sent only once they are durable, in any kind of message; see [`anthill_gossip::outgoing`]. The actor enforces this,
-//! because it may write before replication has started.
+//! Incoming facts pass through the knowledge base and are persisted like any others. No message contains a
+//! fact written by this node until that fact is durable; see [`anthill_gossip::outgoing`]. The actor enforces
+//! this, because it may write before replication has started.
 //!
 //! The peers and this node's tenants are stored in the [`FleetState`], which the actor shares with its handle. They are not
 //! sent to the actor as messages, because a restarted actor would know no peers, and messages can be dropped under
@@ -150,8 +150,8 @@ impl Replicator {
         }
     }
 
-    /// Updates the gossip state with the current tenants and peers. This must precede any send: a signal of a tenant
-    /// that is not yet known to be local would be shared before it has proved useful.
+    /// Updates the gossip state with the current tenants and peers. This must precede any send, because
+    /// gossip holds back unproven signals only for tenants that it knows to be local.
     fn sync_membership(&mut self, base: &KnowledgeBase) {
         self.fleet.add_tenants(base.tenant_numbers());
         self.gossip.set_tenants(&self.fleet.card.borrow().tenants);

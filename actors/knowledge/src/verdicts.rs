@@ -1,9 +1,9 @@
 //! Verdicts by people. A verdict replaces its run's conclusion: the earlier credit is subtracted and the verdict's is
 //! added.
 //!
-//! Only the node that credited a run can subtract the credit. In a cluster, any node accepts a verdict and publishes
-//! the revised conclusion as a fact, and the others retract their credit when it arrives. Verdicts are not forwarded to
-//! the crediting node, because that would fail while it is down.
+//! Only the node that credited a run can subtract the credit. In a cluster, any node accepts a verdict and
+//! publishes the revised conclusion as a fact, and the crediting node retracts its credit when that fact
+//! arrives. Verdicts are not forwarded to the crediting node, because that would fail while it is down.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -52,7 +52,8 @@ pub struct JudgedRun {
 pub(super) struct StoredRun {
     pub(super) receipt: Receipt,
     pub(super) conclusion: Option<ConclusionRow>,
-    /// A verdict in format 3 or older, which was credited under a separate receipt in addition to the outcome.
+    /// A verdict stored in format 3 or older. Those formats credited it under a separate receipt, in addition
+    /// to the run's outcome.
     pub(super) added_verdict: Option<Box<Self>>,
 }
 
@@ -386,7 +387,8 @@ impl KnowledgeState {
             .unwrap_or_default()
     }
 
-    /// Subtracts a conclusion's credit and clears its outcomes, unless the withdrawal of its bundle version does that.
+    /// Subtracts a conclusion's credit and clears its outcomes. Skips a conclusion from a withdrawn bundle
+    /// version, because the withdrawal subtracts its credit.
     fn retract_credit(&mut self, run: &StoredRun, row: &mut ConclusionRow) {
         if let Some(added) = &run.added_verdict {
             let mut added_row = self.conclusion(added);

@@ -1,9 +1,9 @@
 //! Withdraws what this node learned from a bundle version that has been rolled back.
 //!
-//! The version is marked first, so that its runs teach nothing more. Its stored conclusions are then loaded outside the
-//! actor, and retracted in the batch that marks the withdrawal as done. A node that dies in between starts over. In a
-//! cluster that batch may have reached only the archive, so it is also recorded there as an outcome, which the archive
-//! accepts only once.
+//! The version is marked as withdrawn first, so that nothing more is learned from its runs. Its stored
+//! conclusions are then loaded outside the actor, and retracted in the batch that marks the withdrawal as
+//! done. A node that dies in between starts over. In a cluster, a crash may leave that batch only in the
+//! archive, so the batch includes a synthetic outcome, which the archive accepts only once.
 
 use std::sync::atomic::Ordering;
 
@@ -18,14 +18,14 @@ use super::persistence::ConclusionRow;
 use super::{KnowledgeHandle, KnowledgeMessage, KnowledgeState, Reply, persistence};
 
 pub(super) enum WithdrawalMessage {
-    /// Marks a version as withdrawn. Replies with `None` if it has already been unlearned.
+    /// Marks a version as withdrawn. Replies with `None` if its knowledge has already been retracted.
     Begin {
         version: Digest,
         reply: Reply<Option<Box<Retraction>>>,
     },
     Finish {
         version: Digest,
-        /// `None` if the archive already has the result.
+        /// `None` if the archive already contains this retraction.
         retraction: Option<Box<Retraction>>,
         reply: Reply<()>,
     },
@@ -65,8 +65,8 @@ impl KnowledgeHandle {
         .await
     }
 
-    /// Adds a version's runs to `retraction` in the order in which they were credited, so that each decays as it did in
-    /// the knowledge base.
+    /// Adds a version's runs to `retraction` in the order in which they were credited, so that each run's
+    /// evidence decays as it did in the knowledge base.
     async fn collect_runs(&self, version: Digest, retraction: &mut Retraction) -> Result<(), KnowledgeError> {
         let mut pages = ReceiptPages::new(&*self.store);
         let mut runs = Vec::new();

@@ -1,10 +1,10 @@
 //! Finds the JSON objects in a model's text that could be its answer.
 //!
-//! The text is scanned once, from left to right. An object that parses is skipped as a whole, so braces and markers
-//! inside its strings are ignored. Between objects, markers delimit the model's reasoning. Each model family has its
-//! own (`</think>`, `[/THINK]`, `◁/think▷`, `<|channel|>final<|message|>`), so a marker is recognized by its shape and
-//! by a word such as "think" in its name. Stripping a fixed list of per-family prefixes is not used, because the list
-//! is never complete and it truncates answers that quote a marker.
+//! The text is scanned once, from left to right. An object that parses is skipped as a whole, so braces and
+//! markers inside its strings are ignored. Between objects, markers delimit the model's reasoning. Each model
+//! family has its own (`</think>`, `[/THINK]`, `◁/think▷`, `<|channel|>final<|message|>`), so a marker is
+//! recognized by its shape and by a word such as "think" in its name. A fixed list of per-family markers
+//! would never be complete, and stripping them would truncate answers that quote one.
 //!
 //! Objects before an end marker are dropped even without a start marker, because some servers put the start marker in
 //! the prompt. Objects before an explicit start marker are retained as a fallback, in case the model reasons again
@@ -75,8 +75,8 @@ pub fn objects(text: &str) -> CandidateObjects {
     search(text).0
 }
 
-/// Like [`objects`], but also returns how many trailing objects are items of a list rather than drafts and their
-/// revision.
+/// Like [`objects`], but also returns the number of trailing objects that form a list, being separated only
+/// by whitespace and commas.
 pub(super) fn search(text: &str) -> (CandidateObjects, usize) {
     let mut search = ObjectScanner::default();
     let bytes = text.as_bytes();
@@ -248,7 +248,7 @@ fn marker_at(text: &str) -> Option<(ReasoningMarker, usize)> {
         Some(name) => (ReasoningMarker::End, name),
         None => (ReasoningMarker::Begin, name),
     };
-    // Brackets and parentheses also occur in prose.
+    // Brackets and parentheses also occur in prose, so markers that use them must meet stricter conditions.
     let is_meant = match (open, marker) {
         ("[", ReasoningMarker::Begin) => !name.contains(|c: char| c.is_ascii_lowercase()),
         ("(", ReasoningMarker::Begin) => false,

@@ -79,7 +79,7 @@ pub(crate) fn violation(text: &str, tools: &[ToolSpec], contract: Option<&Contra
     let value = || super::parse_answer(text, contract.filter(|_| !tools.is_empty())?).ok();
     // A call must not become the JSON output, regardless of the surrounding prose.
     let tool = find(text, tools).or_else(|| called_tool(&value()?, tools))?;
-    // A role's contract may legitimately have the shape of a call.
+    // A role's contract may have the shape of a call, in which case such an object is a valid answer.
     let is_answer = contract.zip(value()).is_some_and(|(contract, value)| {
         let mut keys = value.as_object().into_iter().flat_map(Map::keys);
         let is_the_call = called_tool(&value, tools).is_some()
@@ -113,7 +113,7 @@ pub(crate) fn failure(violation: &Violation) -> Option<AgentFailure> {
 /// Returns the tool that a reply tries to call. A call counts if a template marker introduces it, if it is the whole
 /// reply, if it ends a reply that announces it, or if it is on separate lines and is not merely being discussed.
 pub fn find<'a>(text: &str, tools: &'a [ToolSpec]) -> Option<&'a str> {
-    // Reasoning never starts with a call, so a closing tag after a leading call is spurious.
+    // Reasoning never starts with a call, so if the text does, ignore any marker that ends reasoning.
     let starts_with_call = call_at(text.trim_start(), tools, &|| true).0.is_some();
     let text = if starts_with_call {
         text

@@ -7,9 +7,9 @@
 //! The lead records an accepted proposal to an artifact on behalf of the artifact's owner, which is not writing at that
 //! time.
 //!
-//! A writer may crash after posting but before reporting to its lead. Its successor starts from the journal, and its
-//! post replaces the pending one. Rejecting that post would fail tasks whose documents changed between the crash and
-//! the next attempt.
+//! A writer may crash after posting but before reporting to its lead. The next attempt starts from the
+//! journal, and its post replaces the pending one. Rejecting that post would fail tasks whose documents
+//! changed between the crash and the next attempt.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

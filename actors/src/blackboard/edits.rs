@@ -43,7 +43,8 @@ impl ArtifactText<'_> {
         )
     }
 
-    /// Whether an edit is already applied: its result is present and nothing is left for it to replace.
+    /// Whether an edit has already been applied: the text contains `new`, and contains `old` at most as part
+    /// of `new`.
     pub fn has_edit(&self, old: &str, new: &str) -> bool {
         self.text.contains(new) && (old.is_empty() || !self.text.contains(old) || new.contains(old))
     }

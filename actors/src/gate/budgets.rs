@@ -5,8 +5,8 @@
 //! set budget applies immediately. The store is not queried before each call, because it does not know what in-flight
 //! calls will cost.
 //!
-//! A crash loses the outcomes of calls in flight. Each was journaled before it was sent, so it is charged at its worst
-//! case. The same applies to a call that is aborted while at its provider.
+//! A crash loses the outcomes of calls in flight. Each was journaled before it was sent, so it is charged at
+//! its worst case. The same applies to a call that is aborted after it was sent.
 //!
 //! A call that is blocked only by other calls' reservations waits for them to end, because most of a reservation is
 //! usually released.
@@ -137,7 +137,7 @@ impl TenantBudgets {
             .get_or_init(|| Chunks::new(store, budgets, Arc::clone(&self.clock)));
     }
 
-    /// Acquires and returns this node's chunks of the shared budgets. Never completes.
+    /// Acquires chunks of the shared budgets for this node, and gives back unused ones. Never completes.
     pub async fn run_chunk_exchange(&self) {
         match self.chunks.get() {
             Some(chunks) => chunks.run().await,
@@ -164,8 +164,8 @@ impl TenantBudgets {
 
     /// Reserves the worst-case cost of a model call.
     ///
-    /// Waits if the remaining budget is reserved for other calls, lowers the call's output limit to fit what is left,
-    /// and rejects the call if even its floor does not fit.
+    /// Waits if the remaining budget is reserved for other calls, lowers the call's output limit to fit what
+    /// is left, and rejects the call if it does not fit even at its lowest acceptable limit.
     pub async fn reserve_call<'a>(
         &'a self,
         tenant: &'a TenantId,
@@ -265,8 +265,8 @@ impl TenantBudgets {
         all.any(|budget| *budget != PeriodLimits::default())
     }
 
-    /// Reserves a call's cost, waiting for other reservations if necessary. On failure, returns the reason and the
-    /// lowered cost.
+    /// Reserves a call's cost, waiting for other reservations if necessary. On failure, returns the reason
+    /// and the amount that could not be reserved.
     async fn wait_for_budget<'a>(
         &self,
         sums: &Mutex<SpendingTotals>,
@@ -285,8 +285,8 @@ impl TenantBudgets {
         }
     }
 
-    /// Returns the totals, loading them on first use. No call is made before that, so each is counted exactly once,
-    /// either from the journals or here.
+    /// Returns the totals, loading them on first use. No call is made before they are loaded, so each call is
+    /// counted exactly once: from the journals or in memory.
     async fn totals(&self) -> Result<&Mutex<SpendingTotals>, StoreError> {
         self.totals.get_or_try_init(|| self.read(&*self.store)).await
     }

@@ -1,8 +1,8 @@
 //! The tenants' degradation levels, which leads query before starting a task, and their call failure counts.
 //!
-//! Operators and the daemon's automatic rule both set levels, and the highest that applies to a tenant wins. The gate
-//! does not throttle agents by level. Halving the slots would lengthen waits, so a rule based on wait times would never
-//! lower the level again.
+//! Operators and the daemon's automatic rule both set levels, and the highest that applies to a tenant wins.
+//! A level does not reduce the number of agent slots: that would lengthen waits, so a rule based on wait
+//! times would never lower the level again.
 
 use std::collections::BTreeMap;
 use std::mem;

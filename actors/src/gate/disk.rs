@@ -3,9 +3,9 @@
 //! A tenant's usage is compared with three thresholds. Above 75% of its quota, its oldest finished jobs are removed
 //! early. At 100%, its new jobs are rejected. At 125%, its running jobs pause.
 //!
-//! Usage is read from the store at most once per second, and less often for a tenant with many jobs and plenty of
-//! headroom. Writes are not counted here, because existing usage would still have to be read after every start and
-//! every removal.
+//! Usage is read from the store at most once per second, and less often for a tenant with many jobs and
+//! plenty of headroom. Counting writes in memory instead would not avoid these reads, which are needed after
+//! every restart and every job removal.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -28,8 +28,8 @@ const CACHE_TIME_MIN: Duration = Duration::from_secs(1);
 /// The assumed maximum rate at which a tenant's jobs grow.
 const BYTES_PER_MS_MAX: u64 = 16 * 1024;
 
-/// Cache time of a usage reading, per job that it covers. Every node checks the quotas of all busy tenants, so checks
-/// must scan far fewer jobs per second than user reports may.
+/// Cache time of a usage reading, in milliseconds per job that it covers: for user reports here, and for
+/// quota checks below. Checks cache longer, because every node runs them for all busy tenants.
 const REPORT_MS_PER_JOB: u64 = 1;
 const CHECK_MS_PER_JOB: u64 = 50;
 
@@ -180,7 +180,7 @@ impl DiskQuotaTracker {
         Err(Box::new(Blocker::Other(words)))
     }
 
-    /// Returns the tenant's quota, and records a rejection, if its usage has reached `least`.
+    /// If the tenant's usage has reached the level `least`, records a rejection and returns the quota.
     async fn exceeded_quota(&self, tenant: &TenantId, least: QuotaLevel) -> Option<u64> {
         let quota = self.quota(tenant)?;
         if QuotaLevel::of(self.used_bytes(tenant, CHECK_MS_PER_JOB).await, quota) < least {
@@ -217,7 +217,8 @@ impl DiskQuotaTracker {
 
     async fn refresh(&self, tenant: &TenantId) -> u64 {
         let at = self.clock.mono();
-        // Treat an unreadable size as zero, so that it rejects nothing. The store itself reports when it cannot write.
+        // Treat an unreadable size as zero, so that no job is rejected because of it. The store itself
+        // reports when it cannot write.
         let (bytes, jobs) = self.store.total_size(tenant.clone()).await.unwrap_or_default();
         lock(&self.readings).insert(tenant.clone(), Usage { at, bytes, jobs });
         bytes

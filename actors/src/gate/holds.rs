@@ -46,8 +46,8 @@ impl HoldRegistry {
         found.map_or(Ok(()), |hold| Err(Box::new(hold_blocker(&hold))))
     }
 
-    /// Runs `doing` until it completes or is killed. With a `callee` this starts a new call, which any hold blocks.
-    /// Without one it continues a running agent, which only a kill blocks.
+    /// Runs `doing` until it completes or is killed. With a `callee`, `doing` is a new call, which any
+    /// matching hold blocks. Without one, it is part of a running agent, which only a kill stops.
     pub async fn run_unless_killed<T>(
         &self,
         origin: &CallOrigin,
@@ -65,14 +65,15 @@ impl HoldRegistry {
             tokio::select! {
                 biased;
                 done = &mut doing => return Ok(done),
-                // The sender lives in `self`.
+                // The channel cannot close, because `self` owns the sender.
                 _ = cuts.changed() => {}
             }
             let last = cuts.borrow_and_update().clone();
             let cut = match last.filter(|hold| covers(hold, origin, callee)) {
                 // The kill applies even if the hold was released before this task woke up.
                 Some(hold) => Err(Box::new(hold_blocker(&hold))),
-                // The channel retains only the last of several concurrent kills.
+                // The channel retains only the last of several concurrent kills, so also check the active
+                // holds.
                 None => self.check_not_killed(origin, callee),
             };
             if cut.is_err() {
@@ -98,7 +99,7 @@ impl HoldRegistry {
                 biased;
                 // A hold may have been set at the same time.
                 turn = &mut waiting => return self.check(origin, callee).map(|()| turn),
-                // The sender lives in `self`.
+                // The channel cannot close, because `self` owns the sender.
                 _ = news.changed() => {}
             }
         }
@@ -120,8 +121,8 @@ impl HoldRegistry {
             priority: 0,
             has_budget_waiters: None,
         };
-        // A hold on a role or call is matched by its scope alone, because only the job knows that it has reached that
-        // role or call.
+        // A hold on a role or callee does not cover the whole job, so match it against the scope of the hold
+        // that stopped the job.
         let met = match job.obstacle.as_deref() {
             Some(Blocker::Hold(met)) => Some(&met.scope),
             _ => None,

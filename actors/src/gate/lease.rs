@@ -43,14 +43,14 @@ impl LeaseValidity {
     pub async fn wait(&self) {
         let Some(limit) = &self.0 else { return };
         while !self.is_valid() {
-            // The sender lives in `self`.
+            // The channel cannot close, because `self` owns the sender.
             let _ = limit
                 .until
                 .subscribe()
                 .wait_for(|until| limit.clock.mono() < *until)
                 .await;
-            // The lease becomes valid only after missed control changes were applied. Yield so that the caller first
-            // sees any `kill` among them.
+            // The lease becomes valid only after the node has applied the operator commands that it missed.
+            // Yield, so that the caller first observes any `kill` among them.
             tokio::task::yield_now().await;
         }
     }

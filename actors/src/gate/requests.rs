@@ -1,9 +1,9 @@
 //! Admission of a model request's tries. Each try waits to reach the head of its model's queue, and then for a provider
 //! slot.
 //!
-//! The provider acquires both before each try and releases the slot afterwards. One slot is not held for the whole
-//! request, because a request waiting for its model's rate limit or for an outage to end would then block requests to
-//! other models.
+//! The provider acquires both before each try and releases the slot afterwards. Holding the slot for the
+//! whole request would let a request that waits for its model's rate limit, or for an outage to end, block
+//! requests to other models.
 
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
@@ -98,7 +98,8 @@ impl RequestAdmission {
 }
 
 impl RequestScheduler for RequestAdmission {
-    /// The reply is charged at the reserved worst case.
+    /// Returns the reply to record for an aborted request that may be billed. It is charged at the reserved
+    /// worst case.
     fn lost(&self) -> Option<Box<ModelReply>> {
         let cost = *self
             .reserved
@@ -152,7 +153,7 @@ impl RequestScheduler for RequestAdmission {
         self.reserved.get().map(|reserved| reserved.tokens_out)
     }
 
-    /// Waits out outages, because a job that an outage pauses must be resumed manually.
+    /// Requests wait for an outage to end, because a job that pauses for an outage must be resumed manually.
     fn are_patient(&self) -> bool {
         true
     }

@@ -9,8 +9,8 @@
 //! holds no provider slot while a rate limit or an outage delays it, and the model's queue provides the fairness
 //! between tenants.
 //!
-//! The executor has two queues for the calls that it runs. A call enters them last, and waits for nothing else once it
-//! has that slot.
+//! The executor has two queues, one for built-in tools and one for bundle tools. A call acquires its executor
+//! slot last, and waits for no other slot while holding it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
@@ -26,8 +26,8 @@ use tokio::sync::oneshot;
 use super::{CallOrigin, Callee};
 use crate::metrics;
 
-/// The number of agent or bundle tool slots per spare slot. Both kinds may be held for hours, so spares exist for
-/// tenants that hold none.
+/// One spare slot exists per this many agent or bundle tool slots. These slots may be held for hours, so the
+/// spares are for tenants that hold none.
 const SLOTS_PER_SPARE: usize = 16;
 
 /// Limits on concurrent agents and calls.
@@ -190,8 +190,8 @@ impl SlotScheduler {
         self.agents.set_limits(limits.into_agent_limits());
     }
 
-    /// Waits for an agent slot. Exceeds the limit instead if other agents are [waiting for budget](CallOrigin::has_budget_waiters)
-    /// that this one has reserved.
+    /// Waits for an agent slot. If other agents are [waiting for budget](CallOrigin::has_budget_waiters) that
+    /// this one has reserved, takes a slot immediately, even beyond the limit.
     pub async fn acquire_agent(&self, origin: &CallOrigin) -> SlotPermit {
         let bundle = origin.bundle.clone().map(WorkScope::Bundle);
         let role = origin.role.clone().map(WorkScope::Role);
@@ -278,8 +278,8 @@ impl SlotScheduler {
         waits.collect()
     }
 
-    /// Returns each tenant's longest current wait caused only by a lack of agent slots. Omits tenants that are waiting
-    /// because of another tenant.
+    /// Returns each tenant's longest current wait caused only by a lack of agent slots. Omits tenants that
+    /// wait because another tenant holds more than its share.
     pub fn longest_waits(&self) -> BTreeMap<TenantId, Duration> {
         self.agents.with_queue(|queue, now| queue.longest_waits(now))
     }

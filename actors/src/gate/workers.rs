@@ -1,7 +1,7 @@
 //! Matches tasks that are waiting for an SDK worker with the workers' long polls.
 //!
-//! A task wakes one poll, which then leases as many tasks as it has free slots. A poll that ends passes its wake-up on
-//! if tasks remain.
+//! A task wakes one poll, which then leases as many tasks as it has free slots. When a poll ends while tasks
+//! remain, it wakes another poll.
 //!
 //! A task whose handler may still be running in a worker is reserved for that worker at first. Nodes need not remember
 //! which worker that is, because each poll lists the tasks that its worker holds.

@@ -23,7 +23,8 @@ const DENSITY_MAX: u64 = 2;
 /// Typical length of an answer, if the output limit allows it.
 const ANSWER_TOKENS: u64 = 500;
 
-/// Token overhead of a row. The next two constants cover a cell or chosen value, and any other output field.
+/// Token overhead of a table row. `CELL_TOKENS` is the size of a cell or chosen value, and `FIELD_TOKENS`
+/// that of any other output field.
 const ROW_TOKENS: u64 = 40;
 const CELL_TOKENS: u64 = 10;
 const FIELD_TOKENS: u64 = 40;
@@ -198,7 +199,8 @@ impl CostEstimator<'_> {
             {
                 return None;
             }
-            // With only the built-in model, a program cannot make model calls.
+            // Without a critic that uses a model, these roles cost nothing: a program cannot call the
+            // built-in model.
             RoleRunner::Program(_) | RoleRunner::Worker(_) | RoleRunner::Native(_) | RoleRunner::Tool(_)
                 if self.critic(node, role).is_none() =>
             {
@@ -214,7 +216,8 @@ impl CostEstimator<'_> {
         let work = &spec.work;
         let steps = within(u64::from(work.steps_per_task_max), limits.steps);
         let models = || [&spec.model].into_iter().chain(spec.models_of(Some(&role.spec)));
-        // Unread results of tools or of other tasks may fill the window.
+        // A prompt may grow to the whole context window, to deliver results of tools or of other tasks that
+        // the model has not read yet.
         let may_grow = !role.spec.tools.is_empty()
             || role.spec.input == RoleInput::Outputs && role.spec.compose.is_none();
         let windows = models().filter_map(self.window).filter(|_| may_grow);

@@ -94,8 +94,8 @@ pub fn collapse(plan: &Plan) -> Plan {
 
 /// Expands one more round of a subplan. Returns the new nodes, and the subplan node that waits for them.
 ///
-/// `earlier` names the previous round's result, if any, which the new round receives so that it can fix it. The new
-/// nodes avoid the names in `taken`.
+/// `earlier` names the previous round's result node, if any. The new round receives that result so that it
+/// can improve on it. The new nodes avoid the names in `used_names`.
 pub fn expand_next_round(
     node: &PlanNode,
     bundle: &Bundle,

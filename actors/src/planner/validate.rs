@@ -75,12 +75,12 @@ impl PlanViolation {
 
 /// Returns all violations of a plan and its subplans. An empty result means that the plan is valid.
 ///
-/// The budget is compared with the plan's minimum cost (one step and one agent per node that calls a model) only if the
-/// plan was written for this job, so that its author can write a smaller one. A bundle's plan with too small a budget
-/// runs until the budget is spent and ends with a partial result. `documents` is the number of documents known to be
-/// available.
+/// The budget is compared with the plan's minimum cost (one step and one agent per node that calls a model)
+/// only if the plan was written for this job, because its author can then write a smaller one. A bundle's
+/// plan with too small a budget runs until the budget is spent and ends with a partial result. `documents` is
+/// the number of documents known to be available.
 pub fn validate(plan: &Plan, spec: &JobSpec, roles: &Roles, documents: usize) -> Vec<PlanViolation> {
-    // The plan for a table is generated.
+    // The plan for a table is generated, so it needs no validation.
     if spec.rows.is_some() {
         return Vec::new();
     }
@@ -589,7 +589,8 @@ impl<'a> PlanValidator<'a> {
         }
     }
 
-    /// Checks that exactly one final node produces the job's result, and that no required node is optional.
+    /// Checks that exactly one final node produces the job's result, and that only `map` nodes that the
+    /// result does not require are marked `optional`.
     fn check_result(&mut self) {
         let plan = self.plan;
         let ends = graph::final_nodes(plan);

@@ -65,9 +65,10 @@ impl Prompts {
         Ok(prompts)
     }
 
-    /// Whether the agent may page through omitted input. A composer ranks its input, which can hold the findings of
-    /// thousands of documents, and reading all of it would only exhaust the task's steps. The offline extractor cannot
-    /// read pages.
+    /// Whether the agent may page through omitted input. A composer's input is ranked and can hold the
+    /// findings of thousands of documents, so reading it all would exhaust the task's steps. It is therefore
+    /// paged only if it is at most twice the limit, and never for the built-in model, which cannot read
+    /// pages.
     fn can_read_omitted_input(&self) -> bool {
         let order = &self.prefix.order;
         order.role.spec.compose.is_none()
@@ -112,8 +113,8 @@ impl Prompts {
             default = default.max(self.prefix_tokens + default / 2);
         }
         let lowered = lowered_limit(turns);
-        // A provider's rejection never drops input that the model has not seen. The task fails instead, with an error
-        // that names the fix.
+        // If the provider rejects the first request as too long, do not drop input that the model has never
+        // seen. The task fails instead, with an error that suggests a fix.
         let is_seen = turns
             .iter()
             .any(|turn| matches!(turn, ConversationTurn::Reply(_)));

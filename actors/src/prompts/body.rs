@@ -17,7 +17,7 @@ pub(super) fn render(pieces: &[PromptPiece], ranking: Ranking) -> String {
             shown = None;
             lines.extend(heading.map(|heading| format!("[under the heading: {heading}]")));
         }
-        // A short row may carry a truncated header.
+        // A short row may carry only a prefix of the header that was already shown.
         let is_shown = |header: &str| shown.is_some_and(|shown: &str| shown.starts_with(header));
         let header = header_of(piece);
         if !header.is_some_and(is_shown) {

@@ -1,7 +1,7 @@
 //! Compaction: a long conversation continues from a summary that the model writes in a recorded step.
 //!
-//! The system prompt and the first message are always retained. So are the latest rejection and the writes that took
-//! effect, because a summary could omit them.
+//! The system prompt and the first message are always retained. So are the latest rejection, steering
+//! messages and the writes that took effect, because a summary could omit them.
 
 use std::borrow::Cow;
 

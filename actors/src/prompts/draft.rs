@@ -167,10 +167,11 @@ impl<'a> RequestDraft<'a> {
         }
     }
 
-    /// Folds the messages so far into the first message.
+    /// Starts a new conversation: the messages so far become a recap in the first message.
     ///
-    /// To let the new conversation grow, old tool results are dropped down to half the limit. In a tool loop, old chat
-    /// turns and material are also dropped, down to three quarters.
+    /// To leave space for the new conversation, old tool results are dropped until the draft is at half its
+    /// limit. If the agent has tools, old chat turns and material are then dropped until it is at three
+    /// quarters.
     pub(super) fn fold(&mut self, limits: PromptLimits) {
         self.folded = self.later.len();
         self.later.iter_mut().for_each(DraftMessage::fold);

@@ -1,5 +1,5 @@
-//! Renders a conversation's earlier turns as messages. Content that changes between turns comes last, so that a
-//! provider can cache the rest.
+//! Renders a conversation's earlier turns as messages. Content that changes between turns comes last, so that
+//! a provider can cache the prefix.
 
 use anthill_bundle::roles::Roles;
 use anthill_contracts::job::conversation::{ChatMessage, TurnCall, TurnContext};
@@ -49,7 +49,7 @@ impl ChatHistory {
         history
     }
 
-    /// Returns the size of the messages, which the next turn repeats.
+    /// Returns the total size of the messages in bytes. The next turn's prompt starts with the same messages.
     pub(super) fn shared_bytes(&self) -> usize {
         self.messages.iter().map(|message| message.text().len()).sum()
     }
@@ -107,8 +107,8 @@ pub(crate) fn prepend(context: &TurnContext, roles: &Roles, request: &mut ModelR
     request.messages.splice(..0, history.messages);
 }
 
-/// Describes the turns before the retained history. This comes first, because it changes only when the start of the
-/// history does.
+/// Renders the summary and the count of the turns before the retained history. This text comes first in the
+/// prompt, because it changes only when old turns are dropped.
 fn older_turns(context: &TurnContext, skipped: usize) -> String {
     let summary = (!context.summary.is_empty()).then(|| {
         format!(

@@ -48,7 +48,8 @@ pub(super) struct Pager {
     is_listed: bool,
     /// The input that did not fit in the first message.
     pub(super) input: String,
-    /// The complete input, which a long tool loop may drop later. Its offsets start at the end of `input`.
+    /// The complete input, so that the agent can reread parts that a long tool loop drops from the prompt.
+    /// Its page offsets start at `input.len()`.
     whole_input: String,
 }
 
@@ -113,7 +114,7 @@ impl Pager {
         (call.tool == self.name && !is_for_lead).then(|| (number("step"), offset))
     }
 
-    /// Returns the text that contains `offset` of a step, and the offset at which that text starts.
+    /// Returns the text that `offset` points into for this step, and the offset at which that text starts.
     fn text_at<'a>(
         &'a self,
         turns: &'a [ConversationTurn],
@@ -149,8 +150,8 @@ impl Pager {
         })
     }
 
-    /// Returns the part of each result that prompts show. `room` returns the bytes available for one response's
-    /// results, given the lowered limit, if any.
+    /// Returns the part of each result that prompts show. `room` takes the lowered token limit, if any, and
+    /// returns the bytes available for the results of one response.
     pub(super) fn pages(
         &self,
         order: &WorkOrder,
@@ -236,7 +237,7 @@ pub(super) fn lowered_limit(turns: &[ConversationTurn]) -> Option<u64> {
     })
 }
 
-/// Models and transcripts count steps from 1.
+/// Converts a sequence number to the 1-based step number that models and transcripts use.
 fn step_number(seq: u32) -> u64 {
     u64::from(seq) + 1
 }

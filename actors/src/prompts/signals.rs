@@ -57,8 +57,9 @@ pub(super) fn render(order: &WorkOrder) -> String {
 
 /// Renders an objection or example without its label, which the section's heading replaces.
 ///
-/// These lines are not in the provider's cache, so a repaired example omits its objection if all of its words occur in
-/// the task or in earlier objections (`said`).
+/// These lines are not in the provider's cache, so they are shortened: an example of a repaired answer omits
+/// its objection if all of the objection's words occur in the example's task or in earlier objections
+/// (`said`).
 fn short_line(text: &str, said: &mut BTreeSet<String>) -> Option<String> {
     let text = lesson_line(text);
     if let Some(objection) = text.strip_prefix(OBJECTION_PREFIX) {
@@ -81,8 +82,9 @@ fn short_line(text: &str, said: &mut BTreeSet<String>) -> Option<String> {
     Some(format!("- {example}"))
 }
 
-/// Returns the label that marks quotations as data, if the first message contains a quotation from [`render`]. A role's
-/// custom template may show them without a heading.
+/// Returns the label that marks quotations as data, if the first message contains a quotation from
+/// [`render`]. The label is needed because a role's custom template may show quotations without the section's
+/// heading.
 pub(super) fn quotation_label(order: &WorkOrder, first_turn: &str) -> Option<String> {
     let lines = render(order);
     let mut quotations = lines
@@ -99,7 +101,8 @@ fn words(text: &str) -> impl Iterator<Item = String> {
         .map(str::to_lowercase)
 }
 
-/// Renders the standing notes, which belong in the cached part of a prompt.
+/// Renders the standing notes, which nearly every task of the role is shown. They go in the system prompt,
+/// which providers cache.
 pub(super) fn standing_notes(order: &WorkOrder) -> Option<String> {
     let notes = order
         .signals
@@ -178,7 +181,8 @@ fn strategies_from(bundle: &Bundle, role: &ReadyRole, exposures: &[&Exposure]) -
             SignalBody::Action { .. } | SignalBody::Text { .. } => None,
         });
         let way = serde_json::from_str(actions.next()?).ok()?;
-        // A signal contributed by others under this name may hold an option that the bundle does not list.
+        // Anyone may contribute a signal under this strategy's name, so it may hold an option that the bundle
+        // does not list.
         let is_known = bundle
             .strategy_values(name)
             .is_some_and(|ways| ways.contains(&way));

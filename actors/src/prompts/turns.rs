@@ -29,7 +29,8 @@ const DETAIL_CHARS_MAX: usize = 2000;
 /// The message for an agent whose searches find nothing new.
 const STOP_SEARCHING: &str = "Your recent searches found nothing new, so make no more tool calls. Answer with what you have, and say what you could not find.";
 
-/// Replaces the recorded result of a chat tool, after which a small model would not realize that it must still reply.
+/// Replaces the recorded result of a chat tool in prompts. From the original result, a small model would not
+/// realize that it must still reply.
 const ACCEPTED: &str =
     "Accepted. It takes effect when this turn ends. Continue, and finish with a reply to the user.";
 
@@ -111,7 +112,8 @@ pub(super) struct FenceNames(Mutex<BTreeMap<usize, (Arc<ToolOutput>, String)>>);
 impl FenceNames {
     fn name_for(&self, output: &Arc<ToolOutput>) -> String {
         let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // Storing the result with its name prevents another result from reusing its address.
+        // The cache is keyed by address, so retain the result to prevent another one from reusing that
+        // address.
         let (_, name) = names
             .entry(Arc::as_ptr(output).addr())
             .or_insert_with(|| (Arc::clone(output), fence::name(&output.text)));

@@ -5,8 +5,8 @@ use anthill_bundle::roles::Roles;
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::ports::tool::{ToolOutput, WriteOutcome};
 
-/// The size at which version 1 truncates the result of a read-only bundle tool. The next constant applies to results
-/// from the lead.
+/// The size at which version 1 truncates the result of a read-only bundle tool. `RETURNED_BYTES_MAX` is the
+/// same limit for results from the lead.
 const READ_BYTES_MAX: usize = 24 * 1024;
 pub(crate) const RETURNED_BYTES_MAX: usize = 16 * 1024;
 
@@ -19,7 +19,7 @@ pub(crate) fn restore_output(roles: &Roles, tool: &str, is_for_model: bool, outp
     } else if !output.ok {
         *text = roles.versioned_text(std::mem::take(text));
     } else if !is_own {
-        // Only the trailing marker is the runtime's text.
+        // Reword only the trailing truncation marker, because the rest is the tool's output.
         if let Some(start) = text.rfind("[cut: ") {
             let marker = roles.versioned_text(text.split_off(start));
             text.push_str(&marker);
@@ -47,7 +47,8 @@ pub(crate) fn restore_outcome(roles: &Roles, mut outcome: WriteOutcome) -> Write
     outcome
 }
 
-/// In a bundle tool's failure, the text after the first colon comes from the tool and is left unchanged.
+/// Converts a bundle tool's failure to the wording of version 1. The text after the first colon comes from
+/// the tool and is left unchanged.
 fn restore_failure(roles: &Roles, text: &mut String) {
     let failure = text.trim_start_matches("the probe failed: ");
     let end = text.len() - failure.split_once(": ").map_or(0, |(_, own)| own.len());

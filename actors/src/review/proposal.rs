@@ -1,8 +1,8 @@
 //! Merges a proposal before its review, so that the checks see the merged result.
 //!
-//! Two changes that pass separately may fail together. The accepted result becomes the next version unchanged or not at
-//! all: if another version is added first, the lead has the proposal reviewed again. Checking before merging would let
-//! later tasks build on content that no check has seen.
+//! Two changes that pass separately may fail together. An accepted merge result is never modified afterwards:
+//! if another version is added first, the lead has the proposal merged and reviewed again. Checking before
+//! merging would let later tasks build on content that no check has seen.
 
 use std::sync::Arc;
 

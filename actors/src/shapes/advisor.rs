@@ -12,7 +12,8 @@ const WARMUP_JOBS: f64 = 3.0;
 /// The natural logarithm of the factor by which a cost estimate may be too high.
 const COST_UNCERTAINTY: f64 = 0.7;
 
-/// The squared z-score of the confidence bound on success, per unit of the logarithm of the total job count.
+/// The factor that turns the logarithm of the total job count into the squared z-score of the confidence
+/// bound on success.
 const SUCCESS_UNCERTAINTY: f64 = 0.5;
 
 /// An option to choose from. Costs are in millionths of a US dollar.

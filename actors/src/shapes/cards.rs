@@ -96,8 +96,9 @@ pub struct Shortlist<'a> {
     pub rejected: Vec<(&'a RoleCard, String)>,
 }
 
-/// Returns the most similar roles that pass all filters. `gate` returns the reason why a role may not take the work. It
-/// is called in order of similarity, and only while its result can still matter.
+/// Returns the most similar roles that pass all filters. `gate` returns the reason why a role may not take
+/// the work. It is called in order of similarity, until the lists of admitted and rejected roles are
+/// complete.
 pub fn shortlist<'a>(
     cards: &'a [RoleCard],
     needs: &Needs,

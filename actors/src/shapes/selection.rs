@@ -33,7 +33,7 @@ pub enum Attempt {
 pub enum EnsembleAction {
     /// Wait for an attempt to end.
     Wait,
-    /// Start this many attempts, or statements for another round.
+    /// Start this many attempts or, in a debate, this many statements for the next round.
     Start(u32),
     /// Select the answer at this index, for this reason.
     Take(usize, String),

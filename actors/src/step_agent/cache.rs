@@ -43,7 +43,7 @@ impl CacheSlot {
         })
     }
 
-    /// Returns the cached answer, which costs only a step. Any failure counts as a miss.
+    /// Returns the cached answer, which is charged as one step and no tokens. Any failure counts as a miss.
     pub(super) async fn find(&self) -> Option<ModelReply> {
         let entry = self
             .ports
@@ -80,7 +80,7 @@ impl CacheSlot {
     }
 }
 
-/// Converts a recorded reply into one served from the cache, which costs only a step.
+/// Converts a recorded reply into one served from the cache, which is charged as one step and no tokens.
 pub(super) fn cached_reply(stored: ModelReply) -> ModelReply {
     ModelReply {
         text: stored.text,

@@ -75,7 +75,8 @@ impl AgentState {
             request.answer_tokens_max = own.clamp(1, WorkSpec::ANSWER_TOKENS_MAX);
         }
         if running.machine.has_unreplayed() {
-            // Journals up to format 11 store a call as the question that it was translated to.
+            // Journals up to format 11 store an endpoint call as the `AskRequest` that it was translated to,
+            // so also try that form.
             let older = as_question.map(|question| self.build_request(question, running));
             for form in std::iter::once(request.clone()).chain(older) {
                 let wanted = ProgramRequest::Model(Arc::new(form));
@@ -152,8 +153,8 @@ impl AgentState {
     }
 }
 
-/// Translates a client's request to a question if its provider has no API protocol. Returns `None` if no translation is
-/// needed, and an error if the request cannot be sent.
+/// Translates a client's request to an `AskRequest` if its provider has no API protocol. Returns `None` if no
+/// translation is needed, and an error if the request cannot be sent.
 pub(super) fn translate_to_question(
     request: &ModelRequest,
     models: &dyn Models,

@@ -63,8 +63,8 @@ impl AgentState {
         }))
     }
 
-    /// Fetches steering messages before a tool's result is recorded. Returns the result instead if this agent cannot be
-    /// steered.
+    /// Starts fetching steering messages and returns `None`; the tool's result is recorded once they arrive.
+    /// If this agent cannot be steered, returns `output` unchanged.
     pub(super) fn fetch_steering(
         &mut self,
         step_id: StepId,

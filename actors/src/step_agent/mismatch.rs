@@ -107,7 +107,8 @@ impl AgentState {
             running.remember_reply(&known.answer);
             return self.send_to_program(Some(&known.answer));
         }
-        // The request for that write may be concurrent with this one and not have arrived yet.
+        // The program may have requested the pending write concurrently, so postpone this request until that
+        // one arrives.
         if running.inbox.as_ref().is_some_and(|inbox| inbox.postpone()) {
             return self.send_to_program::<()>(None);
         }

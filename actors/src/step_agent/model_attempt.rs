@@ -28,8 +28,8 @@ pub(super) struct ModelAttempt {
 }
 
 impl ModelAttempt {
-    /// Sends the request with the output limit that its job and tenant can afford. `admitted` receives the gate's slot
-    /// handle once the request is admitted.
+    /// Sends the request with the output limit that its job and tenant can afford. `admitted` receives the
+    /// gate's `RequestScheduler` once the request is admitted.
     pub(super) async fn send(
         self,
         gate: &Gate,
@@ -113,7 +113,7 @@ pub(super) struct ModelAttemptContext {
     pub(super) recorded: Arc<SetOnce<()>>,
 }
 
-/// Wraps the gate's slot handle so that a request is journaled before it is sent.
+/// Wraps the gate's `RequestScheduler` so that a request is journaled before it is sent.
 struct JournalingAdmission {
     inner: Arc<dyn RequestScheduler>,
     step: ModelAttemptContext,

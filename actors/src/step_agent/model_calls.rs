@@ -187,8 +187,8 @@ impl AgentState {
             AgentStage::Model(machine) => machine.has_reply(),
             AgentStage::Program(running) => running.has_reply,
         };
-        // Falling back restarts the task with another model, which would not affect a call for which an SDK worker
-        // names the model.
+        // Falling back restarts the task with another model. That would not help a call for which an SDK
+        // worker has named the model itself.
         if has_reply
             || self.arguments.is_fallback
             || *model != self.arguments.spec.model && self.runs_program()
@@ -252,7 +252,7 @@ impl AgentState {
         self.report_final(news)
     }
 
-    /// Records a failed try as a step, which the next attempt repeats.
+    /// Records a failed try as a step. The task's next attempt sends the request again.
     pub(super) fn record_failed_try(
         &mut self,
         step_id: StepId,
@@ -301,7 +301,7 @@ pub(super) fn stored_reply(
         reply.to_mut().raw.get_or_insert_default().request = Some(asked);
     }
     let name = request.model.name();
-    // A refusal does not come from a model, so it has no model name.
+    // An error reply that no model produced has no model name, so use the requested one.
     if reply.model.is_empty() {
         name.clone_into(&mut reply.to_mut().model);
     }

@@ -1,7 +1,7 @@
 //! A program's open model calls. They run concurrently, and each becomes a step when its reply arrives.
 //!
-//! While any is open, the agent takes only further model calls from its inbox. Every other request, and every pause,
-//! therefore finds the task with no call in flight.
+//! While any is open, the agent takes only further model calls from its inbox. No call is therefore in flight
+//! when the agent handles any other request or pauses.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -121,7 +121,7 @@ impl AgentState {
             let failure = failure.unwrap_or_else(|| AgentFailure::defect("the provider failed"));
             return self.report_final(AgentEvent::Failed { failure });
         } else if call.is_stream_broken {
-            // Restart the task, so that replay delivers this reply to the client in full.
+            // The client's stream is broken, so restart the task. Replay then delivers this reply in full.
             return self.report_final(AgentEvent::Stopped);
         } else {
             let answer = RuntimeMessage::from(&**reply);

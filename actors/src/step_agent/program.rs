@@ -1,8 +1,8 @@
 //! The part of a step agent that drives a program: it reads the program's requests, serves them and sends the
 //! responses.
 //!
-//! One of the agent's tasks owns the process while waiting for its output, and the agent owns it otherwise. Either way,
-//! the process ends when the agent does, for whatever reason.
+//! A background task of the agent owns the process while waiting for its output, and the agent's state owns
+//! it otherwise. Either way, the process ends when the agent does, for whatever reason.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,7 +50,7 @@ const NO_OUTPUT_HINT: &str = "if it printed something, flush its stdout; if it w
                             read one line instead, because stdin stays open for responses";
 
 impl RunningProgram {
-    /// Remembers the parts of a model's reply that later requests need.
+    /// Records that a model has replied, and saves the reply's provider state for later requests.
     pub(super) fn remember_reply(&mut self, message: &RuntimeMessage) {
         let RuntimeMessage::Reply(reply) = message else {
             return;
@@ -186,7 +186,7 @@ impl AgentState {
         }
         match heard {
             ProcessEvent::Ended(exit) if exit.code == Some(0) && !exit.is_cut => {}
-            // The signal may have been meant for something else, so treat this as a crash.
+            // The signal may not be the program's fault, so treat this as a crash, which is retried.
             ProcessEvent::Ended(exit) if exit.signal.is_some() => return Err(killed_error(&exit)),
             ProcessEvent::Ended(exit) => return self.fail(&format!("it exited with {}", exit.describe())),
             ProcessEvent::TooMuch(bytes) => return self.fail(&format!("its output exceeds {bytes} bytes")),
@@ -289,8 +289,8 @@ impl AgentState {
         let has_steps =
             running.machine.next_id() != StepId::derive(self.arguments.key.task_id, self.arguments.next_seq);
         let line = match (output, running.inbox.as_ref().and_then(|inbox| inbox.loss())) {
-            // Count a lost worker as a crash only if the task made no progress, because only then may the task be what
-            // kills its workers.
+            // Count a lost worker as a crash only if the task made no progress, because only then is the task
+            // itself a likely cause.
             (_, Some(WorkerLoss::Started)) if !has_steps => {
                 return Err("its worker died or went silent".into());
             }
@@ -341,7 +341,7 @@ impl AgentState {
         running.steps.declared = None;
         if is_check(&message) {
             running.has_started_check = true;
-            // The check must not see the lessons that its score evaluates.
+            // The check's score evaluates these lessons, so its model calls must not see them.
             running.given_lessons.clear();
             running.objections.clear();
         }
@@ -385,8 +385,8 @@ impl AgentState {
                 self.send_to_program::<()>(None)
             }
             ProgramMessage::Finish(value) => {
-                // A program or SDK worker may skip a write that it finds already done, and the lead checks that none
-                // remains unsent. A Rust agent must repeat its calls.
+                // A program or SDK worker may skip a write that it finds already done; the lead then checks
+                // that no write remains unsent. A Rust agent must repeat all of its calls.
                 let is_local = running.inbox.as_ref().is_some_and(|inbox| inbox.is_local);
                 let skipped = running.machine.skipped_write().filter(|_| is_local);
                 if let Some(tool) = skipped.map(str::to_owned) {

@@ -1,9 +1,9 @@
 //! Steps that a program runs itself, between its `step` and `done` messages.
 //!
-//! A read that no rule covers starts immediately, runs concurrently with other requests, and is recorded when it is
-//! done. Any other step is a call that the lead decides and records as usual. It runs exclusively, apart from the
-//! requests that the program makes inside it. Reads in a fork are also exclusive, because the parent may have recorded
-//! them.
+//! A read that no policy rule covers starts immediately, runs concurrently with other requests, and is
+//! recorded when it is done. Any other step goes through the lead like a tool call, and is exclusive: only
+//! requests nested inside it run meanwhile. Reads in a fork are also exclusive, because the parent may have
+//! recorded them.
 
 use std::sync::Arc;
 
@@ -41,7 +41,8 @@ fn recorded_step_call(step: ProgramStep) -> ToolCall {
 }
 
 impl AgentState {
-    /// Continues a run that has outlived its lease.
+    /// Handles `resume`, with which a worker whose handler outlived its lease continues the run. Skips the
+    /// requests that were already answered.
     pub(super) fn on_resume(&mut self, answered: AnsweredRequests) -> Result<(), ActorProcessingErr> {
         let mut calls = Vec::new();
         for request in answered.requests {

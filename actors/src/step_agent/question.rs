@@ -72,7 +72,7 @@ impl AgentState {
                 ..question.clone()
             };
             for objection in running.objections.iter().filter(|_| lessons) {
-                // A Rust agent's context adds the objection itself.
+                // Do not add an objection twice: a Rust agent's context already puts it in the system prompt.
                 if !question.system.contains(&format!("{REJECTED}: {objection}")) {
                     let gap = if question.system.is_empty() { "" } else { "\n\n" };
                     question.system.extend([gap, &quoted_objection(objection)]);
@@ -85,8 +85,8 @@ impl AgentState {
             ProgramRequest::Model(Arc::new(request))
         };
         let wanted = form(question.lessons);
-        // The task may have started under another SDK version, and older versions do not request lessons, so also try
-        // the other form.
+        // The task may have started under another SDK version, and older versions do not request lessons, so
+        // also look for the request with `lessons` inverted.
         let other = running.machine.has_unreplayed().then(|| form(!question.lessons));
         let is_recorded = |form: &ProgramRequest| {
             request_blob(form).is_ok_and(|body| running.machine.recorded_body(body.digest()).is_some())
@@ -202,8 +202,8 @@ pub(super) fn request_from_question(
     }
 }
 
-/// Converts a program's turns to messages. Providers receive state verbatim, so a turn gets only the state that the
-/// runtime recorded for it.
+/// Converts a program's turns to messages. Provider state is sent verbatim, so it is taken only from the
+/// runtime's record (`states`), never from the program.
 fn messages(turns: Vec<HistoryMessage>, states: &[(Vec<RequestedCall>, ProviderState)]) -> Vec<Message> {
     let mut names = BTreeMap::new();
     let message = |turn: HistoryMessage| {

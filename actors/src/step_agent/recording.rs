@@ -64,7 +64,7 @@ impl Recording {
         }
     }
 
-    /// Returns the recorded answer to a request, which costs only a step.
+    /// Returns the recorded answer to a request, which is charged as one step and no tokens.
     pub(super) async fn reply(&self, task_id: TaskId, request: &Arc<ModelRequest>) -> Option<ModelReply> {
         let asked = request_digest(request)?;
         loop {

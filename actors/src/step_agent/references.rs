@@ -57,8 +57,8 @@ async fn load<T: DeserializeOwned>(store: &dyn Store, digest: Digest) -> Result<
 pub(super) struct ReferenceResolver {
     pub(super) store: Arc<dyn Store>,
     pub(super) tenant: TenantId,
-    /// The reasoning state of the requesting task's own calls, by call name. Calls without reasoning, or with a random
-    /// ID, then need no lookup.
+    /// The reasoning state of the requesting task's own tool calls, by `tool_call_key`. It saves a store
+    /// lookup for calls that have no reasoning or a random ID.
     pub(super) task_states: BTreeMap<Digest, Option<ProviderState>>,
 }
 
@@ -138,7 +138,8 @@ impl ReferenceResolver {
                 Some(None) => continue,
                 _ if *has_reasoning.get_or_insert_with(|| returns_reasoning(request)) => break,
                 _ if named.contains_key(&name) => named.remove(&name),
-                // A task may have several conversations, so its own state is used only if the call's ID is random.
+                // A task may have several conversations that reuse call IDs, so use its own state only if the
+                // ID is random.
                 Some(state) if has_random_id(&call) => state,
                 _ => self
                     .find(keys.key(&call, position))
@@ -177,7 +178,8 @@ impl ReferenceResolver {
             // The size limit also ends the cycle that results if a provider gives all responses the same ID.
             bytes += items.iter().map(String::len).sum::<usize>() + 1024;
             check_size(bytes)?;
-            // Only journals up to format 15 store requests without their earlier turns.
+            // Only requests from journals up to format 15 continue the chain, because later formats store the
+            // earlier turns inline.
             previous = previous_response(earlier);
             turns.push(items);
         }
@@ -223,8 +225,8 @@ impl ReferenceResolver {
     }
 
     async fn find(&self, name: Digest) -> Result<Option<ModelReply>, UserError> {
-        // Use a dummy job ID so that the lookup waits for every job's tables, because a task may reference its own
-        // latest response.
+        // A task may reference its own latest response. Pass a dummy job ID, so that the lookup waits until
+        // the tables of every job, including this one, are up to date.
         match self
             .store
             .memo(JobId::new(0, 0), self.tenant.clone(), name)

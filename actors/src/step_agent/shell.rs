@@ -84,7 +84,7 @@ impl Actor for StepAgent {
             let begun = tokio::select! {
                 biased;
                 begun = beginning => begun,
-                // The sender lives as long as this task.
+                // This means a stop request, because the sender is never dropped while this task runs.
                 _ = stopped => return AgentMessage::NotStarted,
             };
             let turn = match begun {
@@ -198,7 +198,7 @@ impl AgentState {
         let input = match order {
             AgentCommand::MaySend(step_id) => {
                 if let Some(call) = self.calls.get(&step_id) {
-                    // This is the only code that sets it.
+                    // The result is ignored, because `journaled` is set only here.
                     let _ = call.journaled.set(());
                 }
                 return Ok(None);
@@ -495,8 +495,8 @@ impl AgentState {
         let (mut details, edit) = match outcome {
             StepExchange::Model(request, reply) => (call_details(request, reply), None),
             StepExchange::Tool(call, _, output) => {
-                // A built-in tool's failure is not noted, because it is routine, as when a test fails or a file is
-                // missing.
+                // Do not record a built-in tool's failure, because it is routine, as when a test fails or a
+                // file is missing.
                 let roles = &self.arguments.ports.roles;
                 let has_failed = !output.ok
                     && (roles.tool(&call.tool).is_none()

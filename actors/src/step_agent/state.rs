@@ -166,7 +166,7 @@ pub(super) enum AgentStage {
 /// The state of a running program.
 pub(super) struct RunningProgram {
     pub(super) machine: ProgramLoop,
-    /// The name of the first tool call of each reply that has no reasoning state.
+    /// For each reply without reasoning state, the `tool_call_key` of its first tool call.
     pub(super) stateless: Vec<Digest>,
     /// Whether the program's check has started. Lessons proposed after that are attributed to the check.
     pub(super) has_started_check: bool,
@@ -211,7 +211,7 @@ pub(super) struct RunningProgram {
 pub(super) struct ProgramSteps {
     /// The declaration of the latest request, if it is a program step.
     pub(super) declared: Option<DeclaredStep>,
-    /// The ID under which the program has already started that step.
+    /// The ID under which the program has already started the declared step.
     pub(super) started: String,
     /// The path of the steps that enclose the latest model call.
     pub(super) within: String,
@@ -290,8 +290,8 @@ pub(super) struct OpenModelCall {
     pub(super) previous: Option<Box<AfterFailure>>,
     /// The call's difference from the journaled request, if any.
     pub(super) mismatch: Option<String>,
-    /// The task's step count when the call arrived, and the call's ordinal in this run if others were open (otherwise
-    /// 0).
+    /// The task's step count when the call arrived, and the call's position among this run's calls (0 if no
+    /// other call was open).
     pub(super) arrival: (u32, u32),
     /// Set once part of a try's stream has been forwarded to the client.
     pub(super) is_relayed: Arc<AtomicBool>,

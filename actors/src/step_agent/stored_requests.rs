@@ -1,8 +1,8 @@
 //! The stored form of an agent's requests: each is a delta on the latest request of its conversation.
 //!
-//! A plain endpoint call has no earlier request, and instead shares blob chains with the tenant's other calls. So does
-//! a call that references earlier responses. It is stored with their turns, because their jobs may be garbage-collected
-//! first.
+//! A plain endpoint call has no earlier request, so it is stored as linked chains of blobs that it shares
+//! with the tenant's other calls. So is a call that references earlier responses. Their turns are stored with
+//! it, because their jobs may be garbage-collected first.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ const QUOTES_MAX: usize = 16;
 /// The stored form of a request.
 pub(super) struct StoredRequest {
     pub(super) body: Blob,
-    /// The last link of each of its chains.
+    /// The digest of the last link in each of the request's blob chains.
     pub(super) chains: Vec<Digest>,
     /// All links of those chains.
     pub(super) links: Vec<Blob>,

@@ -46,7 +46,8 @@ impl AgentState {
         call_id: ToolCallId,
     ) -> Result<(), ActorProcessingErr> {
         let ports = self.arguments.ports.clone();
-        // A bundle tool takes precedence, so a job that started with one of this name continues to use it.
+        // A bundle tool takes precedence over a runtime tool of the same name, so a job that started with it
+        // continues to use it.
         let own = ports.roles.own_tools().tools.get(&call.tool);
         let is_of_server = own.is_some_and(|tool| matches!(tool.run, ToolRun::Mcp(_)));
         let declared_step = match &self.stage {
@@ -102,7 +103,8 @@ impl AgentState {
             step_id,
             ports,
         };
-        // MCP calls always go through the lead, because the server may ask a question whose answer the lead has.
+        // MCP calls always go through the lead, because the server may ask a person a question, and the lead
+        // holds the answer.
 
         if !writes
             && !is_of_server
@@ -256,8 +258,8 @@ impl ToolCallRunner {
     ) -> Result<AgentMessage, Box<Blocker>> {
         loop {
             let turn = self.attempt(&mut lead, &intent);
-            // State the intent only after acquiring the slots, so that the lead's decision and record immediately
-            // precede the write.
+            // Send the intent only after acquiring the slots, so that the lead decides and journals the write
+            // immediately before it runs.
             let (order, mut question) = if self.may_write {
                 let place = async {
                     match self.program {
@@ -329,8 +331,8 @@ impl ToolCallRunner {
         }
     }
 
-    /// States the intent and sends or probes the write at most once. Returns the next order and the tool's question, if
-    /// any.
+    /// Sends the intent to the lead, then sends or probes the write at most once. Returns the next order and
+    /// the tool's question, if any.
     async fn attempt(&self, lead: &mut LeadChannel, intent: &Arc<CallIntent>) -> (CallOrder, Option<String>) {
         match lead.request(AgentEvent::CallRequested(Arc::clone(intent))).await {
             CallOrder::Write { step, key, edit } => {
@@ -347,8 +349,8 @@ impl ToolCallRunner {
                     ),
                     Some(agent) => {
                         let (output, had_inner_requests) = run_in_program(agent, key, call).await;
-                        // The lead tracks one write per task, and a nested write may have replaced this one, so state
-                        // the intent again.
+                        // The lead tracks one write per task, and a nested write may have replaced this one,
+                        // so resend the intent.
                         if had_inner_requests {
                             match lead
                                 .request(AgentEvent::CallRequested(with_started(intent, true)))

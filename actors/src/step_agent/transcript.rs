@@ -54,8 +54,8 @@ impl AgentHistory {
             .collect()
     }
 
-    /// Returns the violations of the round before the first step. A restarted attempt has no conversation turn that
-    /// contains them.
+    /// Returns the violations of the round that precedes this history's first step. A restarted attempt needs
+    /// them, because none of its conversation turns contains them.
     pub fn prior_violations(&self) -> &[Violation] {
         let first = self.steps.first();
         let round = first.map_or(self.rejections.len(), |step| step.round as usize);

@@ -119,7 +119,7 @@ impl ReplyEnding {
         Some(AgentFailure {
             reason,
             detail: format!("{}: {detail}", code.id),
-            // Other documents would hit the same provider failure.
+            // A provider failure concerns the whole job, because its other tasks would hit it too.
             concerns_job: matches!(self, Self::Failed { .. }),
         })
     }

@@ -47,7 +47,7 @@ pub(super) async fn start(
     let tool = tool.ok_or_else(|| missing_component(role, Some(name)))?;
     let mut made = load_values(ports, &task.node_outputs).await?;
     if let Some(Value::String(patch)) = made.get("patch").filter(|_| task.node.id == APPLYING) {
-        // Approvers see a list with one element per line.
+        // Split the patch into lines, so that approvers see it as a readable list.
         made.insert("patch".to_owned(), patch.split('\n').collect());
     }
     if task.spec.draft {
@@ -101,7 +101,8 @@ async fn load_values(
     Ok(values.collect())
 }
 
-/// Inserts a placeholder for each argument that the node takes from a write that was only drafted.
+/// Inserts a placeholder for each argument that the node takes from the result of a draft write, which was
+/// recorded but never executed.
 fn fill_in_drafts(node: &PlanNode, made: &mut BTreeMap<String, Value>) {
     let drafted: Value = serde_json::from_str(DRAFT_RESULT).unwrap_or_default();
     for (name, value) in made.iter_mut().filter(|(_, value)| **value == drafted) {

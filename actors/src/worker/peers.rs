@@ -15,18 +15,18 @@ use anthill_text::line::shortened;
 use crate::prompts::{fence, prompt_tokens_max};
 use crate::step_agent::AgentPorts;
 
-/// The number of bytes of each statement that are shown even beyond the job's context limit, provided that they fit the
-/// model's window.
+/// The number of bytes of each statement that are shown even if they exceed the job's context limit, provided
+/// that they fit the model's window.
 const STATEMENT_BYTES_MAX: usize = 16 * 1024;
 
-/// The line that separates a collapsed debate from its result.
+/// The line that precedes the result of a collapsed debate, in which one agent plays all the speakers.
 const FINAL_MARKER: &str = "FINAL ANSWER:";
 
 /// The debate context that a speaker or a judge receives in addition to its task.
 #[derive(Debug, Clone, Default)]
 pub struct PeerContext {
     pub statements: Vec<Statement>,
-    /// For a collapsed debate: the roles to play, and the number of rounds.
+    /// The roles to play and the number of rounds, if one agent plays all the speakers (a collapsed debate).
     pub personas: (Vec<String>, u32),
 }
 

@@ -82,7 +82,8 @@ pub(super) async fn hand_to_worker(
     let task = &behavior.task;
     let seconds_max = seconds_max.saturating_mul(2_u32.saturating_pow(task.time_pauses));
     let is_call = ports.roles.bundle().name == CALL_BUNDLE;
-    // A CLI command may be resuming a job from a daemon or application that has stopped.
+    // The job can wait for a worker if it came from a daemon or application, which may have stopped while a
+    // CLI command resumes the job.
     let can_wait = !is_call && task.spec.submitter.is_some();
     let listener = behavior.take_listener().ok_or_else(|| AgentFailure {
         reason: ReasonCode::ProgramFailed,

@@ -66,7 +66,7 @@ impl Behavior for RelayBehavior {
     }
 }
 
-/// A program that sends a fixed list of messages, in reverse order.
+/// A program that sends a fixed list of messages, popping each from the end of the list.
 struct ScriptedProgram(Vec<ProgramMessage>);
 
 impl Process for ScriptedProgram {

@@ -152,7 +152,8 @@ fn masked_error(error: &str, arguments: &Value) -> String {
     let start = &error[..error.floor_char_boundary(4 * ERROR_BYTES_MAX)];
     let is_value =
         |word: &str| given.contains(&word.to_lowercase()) || word.matches(char::is_numeric).count() > 3;
-    // Mask an address as a whole, because its remainder would no longer be recognized as an address.
+    // Mask an email address or URL as a whole, because a partly masked one would no longer be recognized as
+    // an address.
     let is_gap = |c: char| !is_word_char(c) && !matches!(c, '.' | '@' | '/');
     let pieces = start.split_inclusive(is_gap).map(|piece| {
         let token = piece.trim_end_matches(|c| !is_word_char(c));

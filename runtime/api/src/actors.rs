@@ -25,7 +25,7 @@ pub(crate) struct ActorsQuery {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ActorChoice {
-    /// Its id in the tree, or its name or role if no other actor has that.
+    /// The actor's id in the tree, or its name or role if that is unique.
     pub(crate) actor: String,
 }
 

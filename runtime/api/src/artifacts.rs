@@ -135,8 +135,8 @@ async fn follow(
             }
             Ok(JobUpdate::Live { .. }) => Vec::new(),
             last => {
-                // The last event's ID is after everything that was read, so that a client need not read it again. If
-                // nothing was read, it is the client's own cursor.
+                // The last event's ID points past all frames that were read, so that a reconnecting client
+                // skips them. If none were read, the ID is the client's own cursor.
                 let behind_read = JournalCursor {
                     frame: next_frame,
                     event: 0,

@@ -4,8 +4,8 @@
 //! ends with the report. Clients need no special handling, and proxies do not mistake the silence for a broken
 //! connection. This avoids storing reports and having clients poll for them.
 //!
-//! The store runs audits one at a time. Each tenant is therefore limited to one, so that it delays other tenants by at
-//! most that one.
+//! The store runs one audit at a time. Each tenant may therefore have only one queued or running, so it
+//! delays other tenants by at most one audit.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Routes for bundles: pushing a tenant's own, and choosing their active versions.
+//! Routes for bundles: pushing a tenant's bundles, and choosing their active versions.
 
 use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::ports::identity::CallerRole;

@@ -1,7 +1,7 @@
 //! Routes for tool calls: approvals, the effect ledger, compensation and the audit of calls.
 //!
-//! Approving and resolving need a permission that no role implies, so the service checks them and the routes admit
-//! viewers.
+//! Approving and resolving need a permission that is separate from the roles, so these routes require only
+//! `viewer` and the service checks the permission.
 
 use std::sync::Arc;
 

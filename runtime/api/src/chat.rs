@@ -33,8 +33,8 @@ const MESSAGE_ID_PREFIX: &str = "message-";
 /// The end user who holds a chat token.
 pub(crate) struct EndUser {
     pub(crate) conversations: Arc<dyn Conversations>,
-    /// The conversations with a viewer's role, for feedback. A viewer's verdict counts as an end user's, which never
-    /// replaces one from another source.
+    /// The conversations service with the `viewer` role, used for feedback. A viewer's verdict counts as an
+    /// end user's, which never replaces a verdict from another source.
     pub(crate) as_viewer: Arc<dyn Conversations>,
     pub(crate) terms: ChatTokenRequest,
 }
@@ -192,7 +192,8 @@ async fn send(
             "invalid `text`: expected up to 64 KiB that are not all spaces",
         ));
     }
-    // A client also uses regeneration to retry a message that never arrived. Only an ID can distinguish the two cases.
+    // A client also uses regeneration to retry a message that never arrived. Only the message's ID can
+    // distinguish such a retry from a real regeneration.
     let regenerates = request.trigger == "regenerate-message";
     if regenerates && message.id.is_none() {
         return Err(cannot_regenerate());

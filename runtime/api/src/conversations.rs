@@ -54,9 +54,9 @@ struct ConversationEventsQuery {
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 struct ConversationsQuery {
-    /// Only this end user's.
+    /// Only this end user's conversations.
     user: Option<String>,
-    /// Only those with this label, as `NAME=VALUE`.
+    /// Only conversations with this label, as `NAME=VALUE`.
     label: Option<String>,
     /// Only rows after this cursor: `next` from the previous page.
     after: Option<String>,

@@ -1,7 +1,7 @@
 //! Parsers of responses, for clients in other crates.
 //!
-//! A generic parser is compiled again in each crate that uses it. These are compiled here, beside the typed client's, so that the
-//! console needs no copies.
+//! A generic parser is compiled again in each crate that uses it. These are compiled once, here, where the
+//! typed client already needs them, so that the console does not duplicate the code.
 
 use anthill_contracts::job::comparison::JobComparison;
 use anthill_contracts::job::explanation::JobExplanation;

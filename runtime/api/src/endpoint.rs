@@ -153,14 +153,15 @@ async fn call(
     call.request.betas = betas.collect::<Vec<_>>().join(",");
     let gateway = endpoint.services.gateway(&session.caller)?;
     let (events, deltas) = LiveEvents::new();
-    // The sink lives as long as the call, which may outlive this request.
+    // Move the body's memory permit into the sink, which lives as long as the call. The call may outlive this
+    // request.
     let deltas: DeltaSink = Arc::new(move |delta| {
         let _held = &share;
         deltas(delta);
     });
     let (responder, job_id, reply) = if let Some(token) = header(TASK_HEADER)? {
         call.lessons = true;
-        // An agent may address the daemon itself.
+        // Ignore the header if the agent addresses the daemon itself rather than a provider.
         let own = header("host")?;
         let addressee = header(PROVIDER_HEADER)?.filter(|address| Some(*address) != own);
         call.request.delivery.addressee = addressee.unwrap_or_default().to_ascii_lowercase();
@@ -228,7 +229,8 @@ async fn add_lessons(
         ..RecallQuery::default()
     };
     let teaching = &session.services.teaching;
-    // A change to the system prompt would invalidate the provider's cache, and the signatures of earlier reasoning.
+    // A request that continues a conversation must get the same lessons. A changed system prompt would
+    // invalidate the provider's cache, and the signatures of earlier reasoning.
     let continued = anthill_endpoint::lineage::continued_response_key(request);
     let recalled = teaching
         .recall_for_call(query, continued, anthill_endpoint::end_users(request))
@@ -274,7 +276,7 @@ fn http_response(response: EndpointResponse) -> Response {
             };
             let mut response = (status, [(CONTENT_TYPE, kind)], json).into_response();
             if status == StatusCode::CONFLICT {
-                // OpenAI's clients would retry this status.
+                // OpenAI's clients retry a 409 unless this header forbids it.
                 response
                     .headers_mut()
                     .insert("x-should-retry", HeaderValue::from_static("false"));

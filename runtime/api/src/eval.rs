@@ -1,8 +1,9 @@
 //! Derives an eval from a finished job: the job as it was submitted, and its outcome.
 //!
-//! The eval expects only what a program can compare: the job's final status, its score from the checks, and the parts
-//! of the result that another run would repeat. A model's text differs between runs. A program's does not, unless it
-//! was shown knowledge from other jobs, which an eval starts without.
+//! The eval expects only what a program can compare: the job's final status, its score from the checks, and
+//! the parts of the result that another run would repeat. A model's text differs between runs. A program's
+//! output does not, unless the program was shown knowledge from other jobs, because an eval runs without that
+//! knowledge.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -86,7 +87,8 @@ pub struct RecordedJob {
 }
 
 impl RecordedJob {
-    /// Whether a job has an outcome that its bundle could repeat.
+    /// Whether a job has an outcome that another run could reproduce, that is, it is not running, cancelled,
+    /// interrupted or held.
     pub fn has_outcome(job: &JobRow) -> bool {
         let is_stopped = matches!(job.reason, Some(ReasonCode::Interrupted | ReasonCode::Held));
         !is_stopped && !matches!(job.status, JobStatus::Running | JobStatus::Cancelled)
@@ -227,8 +229,8 @@ fn expectations(spec: &JobSpec, job: &JobRow, result: &Value, scan: &EvalJournal
     }
 }
 
-/// Returns conditions on the top level of a result. If it `varies` between runs, because models or lessons contributed
-/// to it, only booleans get conditions.
+/// Returns conditions on the top-level values of a result. `varies` means that models or lessons contributed
+/// to it, so it differs between runs and only booleans get conditions.
 fn conditions(result: &Value, varies: bool) -> Vec<PlanCondition> {
     let constant = |value: &Value| match value {
         Value::Bool(truth) => Some(Constant::Truth(*truth)),

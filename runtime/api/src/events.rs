@@ -69,7 +69,8 @@ pub(crate) async fn follow(
     })))
 }
 
-/// Redacts an update for a caller. Only the owner sees the details of problems with the machine.
+/// Redacts an update for a caller. Only the daemon's owner sees the details of problems with the host
+/// machine.
 pub(crate) fn redact_for(
     caller: &Caller,
     update: Result<JobUpdate, UserError>,
@@ -123,8 +124,9 @@ pub(crate) fn last_event_id<T: FromStr>(headers: &HeaderMap) -> Result<Option<T>
     })
 }
 
-/// Encodes an update as an event. If the job will continue by itself after an error, a delay notice replaces the end
-/// event, and the client reconnects after its last frame. `end_id`, if given, is the ID of the stream's last event.
+/// Encodes an update as an event. If the job will continue by itself after an error, a delay notice replaces
+/// the end event, and the client reconnects from its last frame. `end_id`, if given, is the ID of the
+/// stream's last event.
 pub(crate) fn encode_update(
     update: Result<JobUpdate, UserError>,
     end_id: Option<&dyn Display>,
@@ -163,8 +165,8 @@ pub(crate) fn encode_event(
     Ok(text)
 }
 
-/// Returns the message of an error after which the job continues by itself, because the daemon reopens its stores as
-/// soon as it can, or another node of the cluster continues the stream.
+/// Returns the error's message if the job will continue by itself after this error. That is the case if the
+/// daemon will reopen its stores, or another node of the cluster will continue the stream.
 fn delay_reason(update: &Result<JobUpdate, UserError>) -> Option<String> {
     let problem = match update {
         Ok(JobUpdate::Ended(end)) => end.problem.as_ref()?,

@@ -33,7 +33,8 @@ pub struct InProcessApi {
     pub credential: Option<Credential>,
 }
 
-/// The credential of an in-process request. It never has the owner's access to paths, because a browser may hold it.
+/// The credential of an in-process request. It never grants the daemon owner's access to host paths, because
+/// a browser may hold it.
 #[derive(Clone)]
 pub(crate) struct DelegatedCredential(pub(crate) Credential);
 

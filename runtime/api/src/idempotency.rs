@@ -1,17 +1,18 @@
 //! Idempotent requests: a request with an `idempotency-key` runs once, and every retry gets the first response, even
 //! after a restart.
 //!
-//! A caller whose connection breaks does not know whether its request ran. A request with a key therefore keeps running
-//! without its connection, and its response is stored before it is sent. Only successes are stored, because a rejected
-//! request may succeed on a retry, and an invalid one is simply rejected again. The status cannot distinguish the two,
-//! since a bad configuration also causes 400. A response that contains a secret is never stored: a retry is rejected
-//! with a message that names what the first request created. A separate record in each service, like the one for
-//! submitted jobs, is not used, because it would repeat the same logic in ten places.
+//! A caller whose connection breaks does not know whether its request ran. A request with a key therefore
+//! keeps running after its connection closes, and its response is stored before it is sent. Only successes
+//! are stored: a rejected request may succeed on a retry, and an invalid one is simply rejected again. The
+//! status cannot distinguish the two, since a bad configuration also causes 400. A response that contains a
+//! secret is never stored; a retry is rejected with a message that names what the first request created. This
+//! is middleware, so that the services need not each repeat the logic that job submission has.
 //!
 //! The daemon may die after a request takes effect but before its response is stored. Most requests can safely run
 //! again in that case. For the [others](AT_MOST_ONCE), the start is recorded beforehand, and a retry is rejected.
 //!
-//! A key is claimed twice: in memory against this node's requests, and in the store against other nodes.
+//! A key is claimed twice: in memory, to exclude other requests on this node, and in the store, to exclude
+//! other nodes.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -201,7 +202,7 @@ impl IdempotencyGuard {
             }
             Err(problem) => {
                 if problem.code == &codes::DATABASE_UNAVAILABLE {
-                    // The claim may have been committed.
+                    // The claim may have been committed despite the error, so free the key.
                     self.finish(None).await;
                 }
                 return Problem(problem).into_response();
@@ -263,7 +264,7 @@ async fn copy_for_storage(asked: Digest, response: Response) -> (Response, Optio
         asked,
         status: parts.status.as_u16(),
         content_type: kind.map(str::to_owned),
-        // Everything but exports is JSON.
+        // The conversion is lossless, because only exports are not JSON, and they are not stored.
         body: String::from_utf8_lossy(&body).into_owned(),
     };
     (Response::from_parts(parts, Body::from(body)), Some(given))

@@ -1,9 +1,10 @@
 //! The daemon's HTTP API: one table of routes, which defines both the server and its `OpenAPI` document, and a typed client.
 //!
-//! A handler sees only the [`Colony`](anthill_contracts::ports::services::CallerServices) of its caller, so it cannot reach another tenant's data.
-//! The types of `contracts` describe themselves with `schemars`; `utoipa` would need a second description of each, which could differ.
+//! A handler sees only the `CallerServices` of its caller, so it cannot reach another tenant's data. Schemas
+//! come from the `schemars` derives in `contracts`; `utoipa` would need a second description of each type,
+//! which could drift.
 //!
-//! It may depend on `contracts`, `text`, `otp` and `endpoint`.
+//! This crate may depend on `contracts`, `text`, `otp` and `endpoint`.
 
 pub mod actors;
 mod artifacts;

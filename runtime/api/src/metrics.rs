@@ -71,8 +71,8 @@ pub fn describe() {
     init_counters();
 }
 
-/// Registers the counters at zero. A counter that first appears with its first event shows no increase, so its alert
-/// would not fire.
+/// Registers the counters at zero. A counter that is created by its first increment shows no increase, so its
+/// alert would not fire.
 fn init_counters() {
     for status in STATUSES {
         counter!(REQUESTS, "status" => status).increment(0);

@@ -1,8 +1,8 @@
 //! Errors as HTTP responses: a problem document (RFC 9457) with the stable code and the party that must act.
 //!
-//! Details of problems with the machine are only for the log and for the owner, who connects over the socket. Every
-//! response is therefore built in redacted form and carries the full error as an extension until the caller is known. A
-//! code path that forgets to restore it leaks nothing.
+//! Details of problems with the host machine are only for the log and for the daemon's owner, who connects
+//! over the socket. Every response is therefore built in redacted form, and carries the full error as an
+//! extension until the caller is known. A code path that forgets to restore the full error leaks nothing.
 
 use anthill_contracts::codes::{self, Code};
 use anthill_contracts::fault::UserError;
@@ -32,7 +32,7 @@ const RETRY_AFTER_SECONDS: u64 = 2;
 /// The cluster errors after which a request may still have taken effect.
 pub(crate) static UNCERTAIN: [&Code; 2] = [&codes::DATABASE_UNAVAILABLE, &codes::OWNER_CHANGED];
 
-/// A response extension that marks one of the [`UNCERTAIN`] errors.
+/// A response extension that marks an error as one of `UNCERTAIN_CODES`.
 #[derive(Clone)]
 pub(crate) struct UncertainOutcome;
 
@@ -180,8 +180,8 @@ fn is_any(code: &Code, others: &[&Code]) -> bool {
     others.iter().any(|other| other.id == code.id)
 }
 
-/// Returns the HTTP status for an error code. It follows from the exit code, except for the codes listed here. Only a
-/// defect is an internal server error.
+/// Returns the HTTP status for an error code. The status follows from the code's process exit code, except
+/// for the codes listed here. Only a defect is an internal server error.
 pub fn http_status(code: &Code) -> StatusCode {
     let is = |others: &[&Code]| is_any(code, others);
     if is(&[&codes::CALLER_UNKNOWN]) {
@@ -225,7 +225,8 @@ pub fn http_status(code: &Code) -> StatusCode {
         return StatusCode::INSUFFICIENT_STORAGE;
     }
     match code.exit {
-        // The job named a model that is unknown or has no key or price, which is rejected before any call.
+        // Exit code 5 means that the job named a model that is unknown or has no key or price, which is
+        // rejected before any call.
         2 | 5 => StatusCode::BAD_REQUEST,
         6 => StatusCode::NOT_FOUND,
         // The job's outcome conflicts with the request.

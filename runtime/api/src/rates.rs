@@ -1,8 +1,8 @@
 //! Request rate limits for each caller: an API key, a user of an identity provider, or a user on the socket.
 //!
-//! A burst of ten seconds' worth is allowed, so that a program can start watching a thousand jobs. Unauthenticated
-//! callers have no limit, because a rate-limit rejection costs as much as the rejection that they get anyway, and
-//! others may share their address.
+//! Bursts of up to ten seconds' worth of requests are allowed, so that a program can start watching a
+//! thousand jobs. Unauthenticated callers have no limit: rejecting them for their rate would cost as much as
+//! rejecting them as unauthenticated, and other callers may share their address.
 
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -28,7 +28,7 @@ use crate::wire::{EVENT_STREAM, REDACTED};
 
 mod paths;
 
-/// The routes that report on the machine, and may name any of its files.
+/// The routes that report on the host machine, and whose responses may name any of its files.
 const MACHINE_ROUTES: [&str; 5] = [
     "/v1/activity",
     "/v1/collect",
@@ -37,7 +37,8 @@ const MACHINE_ROUTES: [&str; 5] = [
     "/v1/reload",
 ];
 
-/// The fields that hold text from a user or a model. An approver, for example, must see a call's real arguments.
+/// The fields that hold text from a user or a model, and are therefore redacted less. An approver, for
+/// example, must see a call's real arguments.
 const USER_FIELDS: [&str; 35] = [
     "about",
     "answer",
@@ -90,7 +91,7 @@ pub(crate) async fn redact(
 ) -> Result<Response, Problem> {
     let route = request.uri().path();
     let is_body = route.contains("/bodies/");
-    // A model's response holds only what the model wrote.
+    // A model endpoint response holds only the model's output, so it needs no redaction.
     let is_model_call = anthill_endpoint::api_at(route).is_some();
     let origin = if MACHINE_ROUTES.contains(&route) {
         TextOrigin::Machine
@@ -157,8 +158,8 @@ fn redact_events(events: Body, paths: Arc<[PrivatePath]>) -> Body {
     }))
 }
 
-/// Returns a job's blob without the paths, or `None` if it has none. Every blob except the job's bundle counts as user
-/// text.
+/// Returns a job's blob with the private paths removed, or `None` if it contains none. Every blob except the
+/// job's bundle counts as user text.
 fn redact_blob(text: &str, paths: &[PrivatePath]) -> Option<String> {
     if serde_json::from_str::<Bundle>(text).is_ok_and(|bundle| !bundle.roles.is_empty()) {
         return redact_json(text, paths, TextOrigin::Daemon);
@@ -166,7 +167,7 @@ fn redact_blob(text: &str, paths: &[PrivatePath]) -> Option<String> {
     changed(redacted(text, paths, TextOrigin::User))
 }
 
-/// Returns a JSON document without the paths, or `None` if it has none.
+/// Returns a JSON document with the private paths removed, or `None` if it contains none.
 fn redact_json(json: &str, paths: &[PrivatePath], origin: TextOrigin) -> Option<String> {
     let as_text = changed(redacted(json, paths, origin));
     if as_text.is_none() && !json.contains(ABSOLUTE_INPUT) {
@@ -209,8 +210,8 @@ fn redact_value(value: &mut Value, paths: &[PrivatePath], origin: TextOrigin) ->
     has_changed
 }
 
-/// Shortens a job's inputs that are still absolute, because the owner submitted them or their directory is no longer
-/// listed.
+/// Reduces each input path that is still absolute to its last component. Such a path remains if the daemon's
+/// owner submitted it, or if its directory is no longer configured.
 fn redact_inputs(inputs: &mut Value) -> bool {
     let mut has_changed = false;
     for input in inputs.as_array_mut().into_iter().flatten() {

@@ -66,10 +66,10 @@ const HEADERS_MAX: usize = 64;
 /// The maximum size of a request's head, which is also the size of the read and write buffers.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 
-/// The path whose requests may last as long as their documents take to arrive.
+/// The upload route, whose requests may last as long as their documents take to arrive.
 const UPLOADS_PATH: &str = "/v1/uploads";
 
-/// The path whose requests may last as long as `serve.drain`.
+/// The drain route, whose requests may last as long as `serve.drain`.
 const DRAIN_PATH: &str = "/v1/nodes/drain";
 
 /// The path suffix of requests that compare two blobs or two jobs.
@@ -115,7 +115,7 @@ impl Default for ServerLimits {
     }
 }
 
-/// The dependencies and settings of a [`ApiServer`].
+/// The dependencies and settings of an [`ApiServer`].
 pub struct ServerArguments {
     /// Provides each caller's services.
     pub services: Arc<dyn ServiceProvider>,
@@ -273,7 +273,7 @@ struct Fronts {
     api: Router,
 }
 
-/// Passes a request to the front that handles it, if any.
+/// Passes a request to the `FrontHandler` that serves it, if any.
 async fn dispatch_to_front(State(fronts): State<Fronts>, request: Request, next: Next) -> Response {
     let Some(front) = fronts.all.iter().find(|front| front.handles(&request)) else {
         return next.run(request).await;
@@ -434,8 +434,8 @@ fn holds_large_bodies(request: &Request) -> bool {
     path.ends_with(DIFF_SUFFIX) || (path != UPLOADS_PATH && !is_small)
 }
 
-/// Reads the body of a request that may then wait for a model, and charges it to its tenant's `share` instead of
-/// counting it as a large body.
+/// Buffers the body of a request that may wait a long time for a model. Its size is charged to `share`, the
+/// tenant's byte allowance, so the request need not hold a large-body permit.
 async fn buffer_body(request: Request, share: Arc<Semaphore>) -> Result<Request, Problem> {
     let (mut head, body) = request.into_parts();
     let bytes = axum::body::to_bytes(body, ENDPOINT_BYTES_MAX)
@@ -503,7 +503,7 @@ async fn authenticate(
         .extensions_mut()
         .insert(CallerSession { caller, services });
     request.extensions_mut().insert(authentication.idempotency);
-    // The owner can still diagnose a node without a database.
+    // Let the daemon's owner make read-only requests during a database outage, to diagnose the node.
     let needs_database = !is_owner || !request.method().is_safe();
     let mut answer = tokio::select! {
         biased;
@@ -517,7 +517,8 @@ async fn authenticate(
         if bytes <= SMALL_BODY_BYTES {
             return Ok(answer);
         }
-        // A slow client keeps a large body in memory, so the request's permit is held until it has been read.
+        // A slow client keeps a large response in memory, so hold the request's permit until the client has
+        // read it.
         return Ok(answer.map(|body| Body::new(BodyWithPermit { body, _permit: place })));
     }
     let known = AuthenticatedCaller {

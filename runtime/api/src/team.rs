@@ -17,13 +17,13 @@ const CHILDREN_MAX: usize = 200;
 /// A task in the tree of a job.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct TeamMember {
-    /// The job that has the task: the one asked for, or a child of it.
+    /// The job that contains the task: the requested job or one of its child jobs.
     pub job_id: JobId,
-    /// The number of tasks above it. The one that delegated it is the nearest before it with a lower depth.
+    /// The task's depth in the delegation tree. Its parent is the nearest preceding task with a lower depth.
     pub depth: usize,
-    /// The name of the node that runs its child job, or the child job that has it.
+    /// The name of the node that runs the task's child job, or the child job that contains the task.
     pub runs_on: Option<String>,
-    /// The task. The cost of one with a child job includes that job's subtasks.
+    /// The task. If it has a child job, its cost includes that job's subtasks.
     pub task: TaskRow,
 }
 
@@ -63,7 +63,7 @@ impl TeamMember {
     }
 
     fn ordered(job_id: JobId, plan: &Plan, mut tasks: Vec<TaskRow>) -> Vec<Self> {
-        // A relay task is only of interest while it may still be waiting.
+        // Omit finished relay tasks, which are of interest only while they may be waiting.
         let relays: BTreeSet<&String> = plan
             .iter()
             .filter(|node| node.is_relay())

@@ -16,7 +16,7 @@ pub struct TenantSemaphores<Holder = TenantId> {
 }
 
 impl<Holder: Ord + Clone> TenantSemaphores<Holder> {
-    /// Creates a set in which each tenant has `share` permits.
+    /// Creates a set in which each tenant has `permits_per_tenant` permits.
     pub fn new(permits_per_tenant: usize) -> Self {
         Self {
             permits_per_tenant,

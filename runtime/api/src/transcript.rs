@@ -65,7 +65,7 @@ pub struct TranscriptStep {
     pub title: String,
     /// The messages and the response, in order.
     pub parts: Vec<TranscriptPart>,
-    /// The time from the start of its last try to its record; null if unknown.
+    /// The time from the start of the step's last try until it was recorded; null if unknown.
     #[serde(default)]
     pub duration_ms: Option<u64>,
 }
@@ -182,8 +182,8 @@ impl StepParts {
         }
     }
 
-    /// Adds a request's new parts. `covered` is the number of its messages that were already shown, or `None` if not
-    /// even its system prompt was.
+    /// Adds the parts of a request that have not been shown yet. `covered` is the number of its messages
+    /// already shown, or `None` if nothing was, not even the system prompt.
     fn add_request(&mut self, request: &ModelRequest, covered: Option<usize>) {
         if covered.is_none() {
             self.add("system", &request.system);
@@ -265,7 +265,7 @@ pub(crate) async fn read(
 }
 
 impl Transcript {
-    /// Sets the duration of each step that `event` starts.
+    /// If `event` marks the start of a step's try, sets that step's duration.
     fn time_steps(&mut self, event: &JobEvent, at: Timestamp) {
         for TranscriptStep {
             step, duration_ms, ..

@@ -47,7 +47,7 @@ pub struct JobTaskTree {
     pub nodes: Vec<NodeTotals>,
     /// Number of tasks that match the filter.
     pub matching: u64,
-    /// Up to 100 of them.
+    /// Up to 100 of the matching tasks.
     pub tasks: Vec<TaskRow>,
 }
 

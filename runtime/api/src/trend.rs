@@ -18,7 +18,7 @@ const TASKS_MAX: u64 = 20_000;
 /// Maximum number of periods.
 const PERIODS_MAX: usize = 12;
 
-/// Minimum number of tasks in a period, unless there is only one.
+/// Minimum number of tasks in a period, unless there is only one period.
 const PERIOD_TASKS_MIN: usize = 10;
 
 /// Scores and costs over time.

@@ -26,8 +26,8 @@ pub(crate) const FRAME_EVENT: &str = "frame";
 /// The name of an event that holds a [`LiveChunk`]. It has no id, because it is never resent.
 pub(crate) const LIVE_EVENT: &str = "live";
 
-/// The name of an event that holds an [`ArtifactVersion`](anthill_contracts::job::artifact::ArtifactVersion); its id is
-/// the [`ConversationEventsQuery`](anthill_contracts::job::posted_versions::JournalCursor) of its position in the journal.
+/// The name of an event that holds an [`ArtifactVersion`](anthill_contracts::job::artifact::ArtifactVersion);
+/// its id is the `JournalCursor` of its position in the journal.
 pub(crate) const ARTIFACT_EVENT: &str = "artifact";
 
 /// The name of the last event, which holds a [`JobEnd`](anthill_contracts::job::run::JobEnd).
@@ -49,7 +49,7 @@ pub(crate) const TAR: &str = "application/x-tar";
 pub struct Page<T> {
     /// The rows.
     pub rows: Vec<T>,
-    /// Cursor for the next page; empty at the end of the list.
+    /// Cursor for the next page; null at the end of the list.
     pub next: Option<String>,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct JobsQuery {
     /// page may be short or empty although it has a `next`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) search: Option<String>,
-    /// Only jobs of this bundle. The limit of `search` applies.
+    /// Only jobs of this bundle. As with `search`, one request scans up to 10 000 jobs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) bundle: Option<String>,
     /// Only this end user's jobs.
@@ -79,7 +79,8 @@ pub(crate) struct JobsQuery {
     /// Only jobs that were submitted before this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) until: Option<u64>,
-    /// Only jobs that have, or lack, a failure: of the job, a task or a tool call. The limit of `search` applies.
+    /// Only jobs that have (true) or lack (false) a failure of the job, a task or a tool call. As with
+    /// `search`, one request scans up to 10 000 jobs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) trouble: Option<bool>,
     /// Whether the plain calls of the model endpoint are listed. Default: true.
@@ -159,7 +160,8 @@ pub(crate) struct ApproveBody {
     pub(crate) arguments: Option<Map<String, Value>>,
 }
 
-/// Rejects `null`, which would otherwise approve the arguments that the caller meant to replace.
+/// Deserializes a JSON object. Rejects `null`, which would otherwise approve the arguments that the caller
+/// meant to replace.
 fn object<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Map<String, Value>>, D::Error> {
     match Value::deserialize(deserializer)? {
         Value::Object(fields) => Ok(Some(fields)),

@@ -1,8 +1,9 @@
 //! Deterministic checks of finished work, which run before any model review.
 //!
-//! No artifact is trusted. Every quotation is reread from its source file and compared byte for byte, and numbers,
-//! lengths and contracts are verified again. The score is the share of verified claims, times how much of the wanted
-//! content they cover. Each violation names its location, because it goes back to the worker that must fix it.
+//! No artifact is trusted. Every quotation is reread from its source file and compared byte for byte, and
+//! numbers, lengths and contracts are verified again. The score is the share of verified claims, multiplied
+//! by their coverage of the `ScoringTarget`. Each violation names its location, because it goes back to the
+//! worker that must fix it.
 
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::task::ReasonCode;

@@ -3,9 +3,10 @@
 //!
 //! Every claim is an excerpt of a source, so its quotations always verify, and equal requests get equal responses.
 //!
-//! A reader splits its document into `pieces`, completes each to an `excerpt`, matches that against the `question`
-//! (`relevance`), and reports the best ones with their `evidence`. Before the writer starts, `corpus` ranks the claims
-//! of all readers by the rarity of the terms in all documents. `write` puts the remaining ones into sections.
+//! A reader splits its document into quotable units (`pieces`), extends each with its neighbors (`excerpt`),
+//! matches it against the question (`question`, `relevance`), and reports the best ones with their term
+//! statistics (`evidence`). `corpus` then ranks the claims of all readers, weighting terms by their rarity
+//! across all documents. `write` arranges the remaining claims into sections.
 
 mod corpus;
 mod evidence;
@@ -100,8 +101,8 @@ pub fn answer(request: &ModelRequest) -> SimulatedReply {
     }
 }
 
-/// Drops the last claim of a report, and returns whether anything was dropped. The evidence is dropped before the best
-/// claim.
+/// Shortens a report by dropping its last claim, or its ranking evidence if at most one claim is left.
+/// Returns whether anything was dropped.
 fn shrink(report: &mut ReaderReport<FindingsAnswer>) -> bool {
     if report.body.claims.len() <= 1 && report.evidence.take().is_some() {
         return true;

@@ -1,4 +1,5 @@
-//! The structured data that accompanies each prompt of the brief's roles, and expresses the same request.
+//! The structured data that accompanies each prompt of the brief's roles. It states the same request in
+//! machine-readable form.
 
 use anthill_contracts::job::document::Passage;
 use anthill_contracts::job::plan::Plan;

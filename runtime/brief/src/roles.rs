@@ -379,7 +379,8 @@ fn invalid_body_verdict(work: &WorkView, error: &serde_json::Error) -> CheckVerd
     }
 }
 
-/// Adds the ranking's version to the params that work depends on, if the built-in model does the work.
+/// If the built-in model does the work, adds the ranking's version to `wishes`, the settings that must match
+/// for work to be reused.
 fn with_ranking_version(spec: &JobSpec, wishes: Value) -> Value {
     if spec.model == ModelName::default() {
         json!([wishes, RANKING_VERSION])

@@ -20,7 +20,7 @@ pub const ANSWERS: &str = "answers";
 /// Maximum number of violations in one verdict.
 const VIOLATIONS_MAX: usize = 20;
 
-/// Prefixes by which an answer admits that the documents contain none.
+/// Prefixes with which a response states that the documents contain no answer.
 const ADMISSIONS: [&str; 6] = [
     "not found",
     "no answer",
@@ -30,9 +30,9 @@ const ADMISSIONS: [&str; 6] = [
     "the document does not say",
 ];
 
-/// Verifies every quotation in an artifact against its document. A quotation is any object with a string `quote`, and
-/// with the document's path in `path` unless the task is about a single document. The score is the share of verified
-/// quotations.
+/// Verifies every quotation in an artifact against its document. A quotation is any JSON object with a string
+/// field `quote`. Its field `path` names the document, and is optional if the task is about a single
+/// document. The score is the share of verified quotations.
 pub struct QuotesCheck;
 
 /// Scores an artifact by the share of its document's known answers (the job's `review.answers`) that it contains. It
@@ -96,14 +96,15 @@ impl NativeCheck for KnownAnswersCheck {
     }
 }
 
-/// Rejects an answer without quotations, unless it claims nothing. Used after a previous answer's quotations were
-/// wrong.
+/// Rejects an answer without quotations, unless it claims nothing. Used after an earlier answer's quotations
+/// were rejected, so that a model cannot pass by simply dropping them.
 pub fn reject_dropped_evidence(body: &[u8], contract: Option<&Contract>) -> Option<CheckVerdict> {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
     let schema = contract.map_or_else(String::new, |contract| contract.schema.schema.to_string());
     let values = stated_values(&body);
     let admits = |value: &&Value| value.as_str().is_some_and(is_admission);
-    // A schema can force a number or a label on an answer that has found nothing.
+    // The schema may require a number or an enum value even if nothing was found, so these do not count as
+    // claims.
     let is_forced = |value: &Value| !value.is_string() || schema.contains(&value.to_string());
     let claims_nothing = values.is_empty()
         || values.iter().any(admits) && values.iter().all(|value| admits(value) || is_forced(value));

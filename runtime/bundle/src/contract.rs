@@ -29,7 +29,8 @@ pub struct Contract {
     /// The estimated size of the schema in a prompt.
     pub tokens: u64,
     lazy_validator: Arc<LazyValidator>,
-    /// Whether the `lessons` field was added, and so is not part of the output.
+    /// Whether the runtime added the `lessons` field to the schema. If so, the field is not part of the
+    /// output.
     has_lessons: bool,
 }
 
@@ -178,8 +179,8 @@ impl Contract {
     }
 }
 
-/// Returns the paths of the nulls that cause an error, or `None` if it also has another cause. For `anyOf` and `oneOf`,
-/// uses the first alternative that fails only because of nulls.
+/// Returns the paths of the nulls that cause a validation error, or `None` if the error has another cause.
+/// For `anyOf` and `oneOf`, uses the first alternative that fails only because of nulls.
 fn rejected_nulls(error: &ValidationError<'_>) -> Option<Vec<String>> {
     if error.instance().is_null() {
         return Some(vec![error.instance_path().to_string()]);

@@ -82,7 +82,7 @@ pub struct RuntimeCatalog {
     pub tools: BTreeSet<String>,
     /// Checks whether a program with this name or path can be started. If `None`, every program is assumed to exist.
     pub has_program: Option<fn(&str) -> bool>,
-    /// Whether to skip checking schemas and templates, because a test checks them.
+    /// Whether to skip validating schemas and templates. Set for the built-in bundle, which a test validates.
     pub skips_checks: bool,
 }
 
@@ -127,7 +127,8 @@ pub struct ParsedBundle {
     pub server_names: BTreeSet<String>,
     /// The errors, sorted by file and line.
     pub flaws: Vec<BundleDiagnostic>,
-    /// Errors that only `bundle check` reports: the bundle still loads, because it may run on a machine without a sandbox.
+    /// Errors that only `bundle check` reports. They do not prevent loading, because the bundle may run on a
+    /// machine without a sandbox.
     pub check_errors: Vec<BundleDiagnostic>,
     /// Harmless problems, such as ignored files.
     pub warnings: Vec<BundleDiagnostic>,
@@ -228,7 +229,7 @@ struct BundleReader<'a> {
     parsed: ParsedBundle,
     /// The file currently being read.
     file: String,
-    /// The lines of each role's `checks`, `takes` and `delegates`.
+    /// For each role, the line numbers of its keys `checks`, `takes` and `delegates`.
     key_lines: BTreeMap<String, [usize; 3]>,
     /// The errors of invalid Python tool files, by tool name. Each counts as an error only if a role lists the tool.
     invalid_functions: BTreeMap<String, BundleDiagnostic>,
@@ -260,7 +261,8 @@ impl<'a> BundleReader<'a> {
         self.error(misread.line, misread.message.as_str(), misread.code.remedy);
     }
 
-    /// Returns the path, stem and contents of each file directly in `folder` with the given ending.
+    /// Returns the path, stem and contents of each file that is directly in `folder` and whose name ends with
+    /// `ending`.
     fn files_in(&self, folder: &str, ending: &str) -> Vec<(String, String, &'a [u8])> {
         let files = self.files.iter().filter_map(|(path, bytes)| {
             let name = path
@@ -361,7 +363,7 @@ impl<'a> BundleReader<'a> {
         }
     }
 
-    /// Accepts a missing manifest for a folder that has a role.
+    /// Applies the defaults for a bundle without a manifest, or reports an error if it has no role either.
     fn apply_default_manifest(&mut self) {
         let reading = &mut self.parsed;
         if reading.bundle.roles.is_empty() && !reading.is_partial {
@@ -385,7 +387,8 @@ impl<'a> BundleReader<'a> {
             );
             return self.error(0, message, "remove or merge rules");
         }
-        // Approvals are bound to the text of rules, which must not depend on how a checkout ends its lines.
+        // Normalize line endings: approvals are bound to the text of the rules, which must be the same in
+        // every checkout.
         self.parsed.bundle.policy = self.decode_text(bytes).map(|text| text.replace("\r\n", "\n"));
     }
 

@@ -1,8 +1,8 @@
 //! The parser of role files: front matter between two `---` lines, followed by the instructions.
 //!
-//! The top-level keys are the same as in the agent files of Claude Code, Copilot and `OpenCode`, so such a file loads
-//! unchanged. All other settings are under one key, `anthill`. With it the instructions are a template; without it they
-//! are literal text.
+//! The top-level keys are the same as in the agent files of Claude Code, Copilot and `OpenCode`, so such a
+//! file loads unchanged. All other settings are under one key, `anthill`. If that key is present, the
+//! instructions are a template; otherwise they are literal text.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,8 @@ pub struct FrontMatter {
     pub name: Option<String>,
     /// A one-sentence description of the role.
     pub description: Option<String>,
-    /// The tools that the role may call. Default: the built-in tools that read or, with an `anthill` key, none.
+    /// The tools that the role may call. Default: the read-only built-in tools, or none if the file has an
+    /// `anthill` key.
     pub tools: Option<Tools>,
     /// Tools that the role may not call, even if `tools` grants them.
     #[serde(
@@ -121,9 +122,10 @@ pub struct AnthillKeys {
     pub takes: Vec<String>,
     /// The contract for the role's output: a file in `contracts`, `text` or `json`.
     pub output: Option<String>,
-    /// Whether the role proposes a change to another role's work: the nearest earlier work in the plan with the same
-    /// `output` or, in a map, that of the item with the same name. The role receives that work and returns all of it,
-    /// with the change applied. The result is merged with concurrent changes, and checks run on the merged version.
+    /// Whether the role proposes a change to another role's work. The target is the nearest earlier work in
+    /// the plan with the same `output`; in a map, it is the work on the item with the same name. The role
+    /// receives that work and returns all of it, with the change applied. The result is merged with
+    /// concurrent changes, and checks run on the merged version.
     pub proposes: bool,
     /// The contract for the model's response, if a composer builds the output from it.
     pub answer: Option<String>,
@@ -146,10 +148,10 @@ pub struct AnthillKeys {
     pub card: Option<Card>,
     /// The roles to which the tool `delegate` may give subtasks; listing any grants that tool. Default: this role.
     pub delegates: Vec<String>,
-    /// Maximum depth of subtasks below this role's task, 1 to 8. Default: 8, or 2 if a role would work below itself.
+    /// Maximum depth of subtasks below this role's task, 1 to 8. Default: 8, or 2 if delegation is recursive.
     pub depth_max: Option<u32>,
-    /// Tokens of turns after which the model summarizes its conversation and continues from the summary; at least 500.
-    /// Default: never.
+    /// Conversation length, in tokens, after which the model summarizes the conversation and continues from
+    /// the summary; at least 500. Default: never.
     pub compact_tokens: Option<u32>,
     /// Runs each subtask and map item of this role as a child job, which a cluster places on any node.
     pub spread: bool,

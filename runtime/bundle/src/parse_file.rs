@@ -1,9 +1,9 @@
 //! Parses hand-written files (job file, configuration, bundle) and reports errors in one line.
 //!
-//! An error has a line, a column and one of three codes: invalid syntax, an unknown key (with the nearest known one),
-//! or an invalid value. Files are deserialized directly, because an intermediate tree loses the positions and serde
-//! already knows the key names. Only YAML goes through a tree, because its parser words errors differently; the
-//! position is then recovered from the key's path.
+//! An error has a line, a column and one of three codes: invalid syntax, an unknown key (with the nearest
+//! known one), or an invalid value. Files are deserialized directly, because an intermediate value tree would
+//! lose the positions. YAML is the exception: its parser's messages differ from serde's, so it goes through a
+//! tree, and the position is recovered from the key's path.
 
 use std::path::Path;
 
@@ -145,7 +145,7 @@ pub fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<T, FileParseError> 
         let message = message.lines().next().unwrap_or_default();
         // Drop the parser's position, because the error reports its own.
         let message = message.split(" at line ").next().unwrap_or_default();
-        // Advice about the parser's options is not for users.
+        // Drop the parser's advice about its own options, which users cannot set.
         let advice = message
             .split_once("; set ")
             .or_else(|| message.split_once(", set "));

@@ -38,8 +38,8 @@ const ARGUMENT_VIOLATIONS_MAX: usize = 4;
 /// The contract of a critic's opinion, which every bundle has.
 pub const OPINION: &str = "opinion";
 
-/// The built-in tools for source code. Bundles that predate them must not change behaviour, so the wildcard does not
-/// grant them, plans do not call them, and a bundle's tool may have the same name.
+/// The built-in tools for source code. So that older bundles keep their behaviour, the wildcard `*` does not
+/// grant these tools, plan nodes cannot call them, and a bundle may define a tool with the same name.
 pub const CODE_TOOLS: [&str; 6] = ["glob", "grep", TOOLS[0], TOOLS[1], TOOLS[2], TOOLS[3]];
 
 /// An error in compiling or rendering a role's templates, or in resolving its contract.
@@ -95,8 +95,8 @@ pub fn is_worker_role(role: &RoleSpec) -> bool {
     role.output != OPINION && !role.is_tool_wrapper()
 }
 
-/// Whether a role receives recalled signals: it is an SDK worker, a program that speaks the protocol, or a model whose
-/// first message includes them.
+/// Whether a role receives recalled signals. True for an SDK worker, a program that uses the JSON protocol,
+/// and a model whose first message includes the signals.
 pub(crate) fn receives_signals(role: &RoleSpec) -> bool {
     match &role.run {
         RoleRunner::Native(_) | RoleRunner::Tool(_) => false,
@@ -114,7 +114,7 @@ impl ReadyRole {
         teaching.or(self.contract.as_ref())
     }
 
-    /// Filters the available tools to the ones that the role may call.
+    /// Returns the tools in `there` that the role may call.
     pub fn tools<'a>(&'a self, there: &'a [ToolSpec]) -> impl Iterator<Item = &'a ToolSpec> {
         let names = &self.spec.tools;
         there.iter().filter(move |tool| {
@@ -140,7 +140,8 @@ impl ReadyRole {
         }
     }
 
-    /// Whether the role's output is JSON, as opposed to text that may look like it.
+    /// Whether the role's output contract is JSON. Text output is never treated as JSON, even if it parses as
+    /// such.
     pub fn makes_data(&self) -> bool {
         self.spec.output != TEXT
     }
@@ -268,8 +269,9 @@ impl Roles {
         }
     }
 
-    /// Adds the node's tools to the bundle's. Each read-only tool gets a role through which plan nodes call it. The
-    /// bundle does not contain these roles, so that its digest does not depend on the node.
+    /// Adds this node's tools to the bundle's. Each read-only tool gets a wrapper role through which plan
+    /// nodes call it. These roles are not stored in the bundle, so that its digest does not depend on the
+    /// node.
     #[must_use]
     pub fn with_node_tools(mut self, there: &[ToolSpec]) -> Self {
         // A job keeps using its bundle's tool even if the node has since gained one with the same name.
@@ -408,8 +410,8 @@ impl Roles {
         self.render(&TemplateSlot::System.template_name(&role.name), words)
     }
 
-    /// Renders a role's system prompt for a model that plays the role. Falls back to the role's description if the
-    /// prompt is empty or needs more variables.
+    /// Renders a role's system prompt for a model that stands in for the role. Falls back to the role's
+    /// description if the prompt is empty or needs variables that are not available.
     pub fn persona(&self, role: &ReadyRole, params: &serde_json::Map<String, serde_json::Value>) -> String {
         let words =
             minijinja::context! { params => Value::from(Serde(params)), can_post => false, lessons => false };
@@ -417,7 +419,8 @@ impl Roles {
         system.unwrap_or_else(|| role.spec.description.clone())
     }
 
-    /// Whether a role responds with the number of the statement that it selects.
+    /// Whether a role has the built-in selection contract: it picks one of several numbered statements and
+    /// responds with its number.
     pub fn selects(&self, role: &str) -> bool {
         let output = self.get(role).map(|role| role.spec.output.as_str());
         output == Some(SELECTION) && !self.bundle.contracts.contains_key(SELECTION)
@@ -455,7 +458,8 @@ impl Roles {
         if role.spec.scope.is_none() {
             return format!("work/{}", role.name).parse().ok();
         }
-        // A value that the task lacks is none rather than undefined, so templates can supply a default.
+        // Set missing variables to `none` rather than leaving them undefined, so that templates can supply a
+        // default.
         let mut words: BTreeMap<&str, Option<&str>> =
             TemplateSlot::scope_variables().map(|word| (word, None)).collect();
         words.extend(
@@ -510,7 +514,8 @@ impl ReadyRole {
             .map(|contract| contract.schema.schema.to_string());
         let schema = schema.unwrap_or_default();
         let mut said: Vec<&[u8]> = vec![&words, schema.as_bytes()];
-        // Only models read the templates, so the work of other roles stays reusable when those change.
+        // Only models read the templates. Other roles always hash the first version, so that their work stays
+        // reusable when the templates change.
         let read = if role.run == RoleRunner::Model {
             version
         } else {
@@ -523,7 +528,8 @@ impl ReadyRole {
         );
         said.extend(ways.iter().map(String::as_bytes));
         let digest = Digest::of_parts(said);
-        // The model endpoint adds the lessons to a text filter's calls, because the filter cannot read them itself.
+        // A text filter cannot receive lessons itself, but the model endpoint adds them to the model calls
+        // that it makes.
         let calls_endpoint =
             matches!(&role.run, RoleRunner::Program(program) if program.may.network.has_endpoint());
         Self {

@@ -118,8 +118,8 @@ impl TemplateSlot {
     }
 }
 
-/// Maximum number of instructions that a template may execute, and of bytes that it may output, so that a loop cannot
-/// stall the bundle's reader. Memory that a template only holds in variables is not limited.
+/// Maximum number of instructions that a template may execute, and of bytes that it may output, so that a
+/// loop cannot stall the loading of a bundle. Memory held in a template's variables is not limited.
 const FUEL: u64 = 10_000_000;
 const RENDERED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
@@ -210,7 +210,8 @@ pub(crate) fn validate(slot: TemplateSlot, text: &str, more: &BTreeSet<&str>) ->
         .collect()
 }
 
-/// Finds a fragment that a system prompt includes although it lacks that fragment's variables.
+/// Returns an error if a system prompt includes a fragment whose variables are not available in system
+/// prompts.
 pub(crate) fn misplaced_fragment(text: &str) -> Option<TemplateError> {
     text.lines().enumerate().find_map(|(index, line)| {
         let line = line.replace('\'', "\"");

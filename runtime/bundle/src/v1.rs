@@ -1,7 +1,8 @@
 //! Restores the wording of the first version of the prompts, for the jobs that run on it.
 //!
-//! The code has only the current text of each note, tool description and error. `prompts/v1/phrases.json` pairs each changed phrase
-//! with the one that it replaced, so a change to any text that models read needs an entry there.
+//! The code contains only the current text of each note, tool description and error.
+//! `prompts/v1/phrases.json` maps each changed phrase to its original wording, so any change to text that
+//! models read needs an entry there.
 
 use std::sync::{Arc, LazyLock};
 

@@ -1,8 +1,8 @@
 //! Benchmarks of the runtime's own overhead, compared with the physical limit measured in the same run.
 //!
-//! Each benchmark runs the real node on the real store in its own directory, several times, and reports medians. The
-//! floor is the disk's limit: the same bytes, written and synced to a plain file in the same batches. Machines are
-//! shared and noisy, so compare the ratio to the floor, not absolute rates.
+//! Each benchmark runs the real node on the real store in its own directory, several times, and reports
+//! medians. The baseline, called the floor, writes the same bytes to a plain file and syncs them in the same
+//! batches. Machines are shared and noisy, so compare the ratio to the floor, not absolute rates.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -70,7 +70,7 @@ pub struct BenchOptions {
     pub n: usize,
     /// The number of counted repetitions, which follow one warm-up.
     pub repetitions: usize,
-    /// The number that run concurrently.
+    /// The number of tasks, jobs or agents that run concurrently.
     pub parallel: usize,
     /// The parent of the data directories, which are removed afterwards.
     pub dir: PathBuf,
@@ -137,7 +137,7 @@ impl MedianEstimate {
     }
 }
 
-/// Returns the quantile `share` of sorted values.
+/// Returns a quantile of sorted values. `share` ranges from 0 to 1.
 fn quantile(sorted: &[f64], share: f64) -> f64 {
     #[expect(
         clippy::cast_possible_truncation,
@@ -280,7 +280,7 @@ fn parse<T: DeserializeOwned>(value: Value) -> Result<T, UserError> {
     serde_json::from_value(value).map_err(|error| UserError::new(&codes::DEFECT, error))
 }
 
-/// Fails unless a job succeeded, so that failures are not measured.
+/// Fails unless a job succeeded, so that a failed run is never counted as a measurement.
 fn require_success(end: JobEnd) -> Result<(), UserError> {
     match end.problem {
         Some(problem) => Err(problem),

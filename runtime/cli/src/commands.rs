@@ -168,10 +168,12 @@ pub struct GlobalOptions {
     /// The program name as typed. Not a command-line option.
     #[arg(skip)]
     pub program: OsString,
-    /// Whether `--server` was typed, and not only set in the environment. Not a command-line option.
+    /// Whether `--server` was given on the command line, rather than through the environment. Not itself an
+    /// option.
     #[arg(skip)]
     pub asks_server: bool,
-    /// The policy file, if `--policy` was typed and not taken from the environment. Not a command-line option.
+    /// The policy file, if `--policy` was given on the command line rather than through the environment. Not
+    /// itself an option.
     #[arg(skip)]
     pub typed_policy: Option<PathBuf>,
 }
@@ -252,7 +254,7 @@ pub enum CliCommand {
     /// Its tools recall lessons, report outcomes, propose lessons, and submit and read jobs. It uses the daemon of the
     /// data directory or of `--server`, and otherwise runs one in its own process.
     Mcp {
-        /// Manages a login instead.
+        /// A subcommand that logs in or out instead of running the server.
         #[command(subcommand)]
         command: Option<mcp_login::LoginCommand>,
         /// Tenant to act as [default: your API key's tenant, otherwise `default`]
@@ -305,7 +307,8 @@ pub enum CliCommand {
     },
     /// Erase a job, a conversation, an upload, an end user or a tenant
     ///
-    /// All copies and lessons go with it. Without `--yes`, this is a dry run. Open jobs are cancelled. Spending stays, and the audit log records the erasure.
+    /// All copies of the data, and the lessons derived from it, are erased too. Without `--yes`, this is a
+    /// dry run. Open jobs are cancelled. Spending records are kept, and the audit log records the erasure.
     Erase(EraseArguments),
     /// Write the local data directory to one verified file
     ///
@@ -314,9 +317,9 @@ pub enum CliCommand {
     Backup(BackupArguments),
     /// Restore the local data directory from a backup
     ///
-    /// Verifies the backup, and shows what it rolls back.
-    /// Stop the daemon first. A restore makes API keys valid again that were revoked since the backup, and forgets
-    /// the jobs, spending, writes and erasures since then.
+    /// Verifies the backup, and shows what it rolls back. Stop the daemon first. A restore reactivates API
+    /// keys that were revoked since the backup, and forgets the jobs, spending, writes and erasures since
+    /// then.
     Restore(RestoreArguments),
     /// Move the local data directory into the database of a new cluster
     ///
@@ -645,7 +648,7 @@ pub struct RunOptions {
 pub struct ForkArguments {
     /// Job ID, ID prefix, or name (selects the newest job with that name)
     pub job: String,
-    /// Run this task live in any case, with everything that depends on it
+    /// Run this task and everything that depends on it live, even if its requests match the record
     #[arg(long, value_name = "TASK")]
     pub at: Option<String>,
     /// Bundle directory, or a name on the daemon such as `triage` or `triage@2` [default: the job's own version]
@@ -654,7 +657,7 @@ pub struct ForkArguments {
     /// Model for every worker, as PROVIDER/NAME
     #[arg(long, value_name = "MODEL")]
     pub model: Option<ModelName>,
-    /// Execute writes that the job did not make
+    /// Execute writes that the original job did not make
     #[arg(long)]
     pub live: bool,
     /// Output directory [default: anthill-out/fork-NAME]
@@ -799,8 +802,9 @@ pub enum JobCommand {
     Correct(rows::CorrectArguments),
     /// Run a job again from its record, with changes, and show the difference
     ///
-    /// Each task of the new job is served the recorded answers and lessons until its first different request, and runs live from
-    /// there. A write that the job made is answered from the record; other writes are drafted unless `--live` is given.
+    /// Each task of the new job replays the recorded responses and lessons until one of its requests differs,
+    /// and runs live from there. A write that the original job made returns its recorded result; other writes
+    /// are drafted unless `--live` is given.
     Fork(ForkArguments),
     /// Undo the writes of a finished job, the latest first
     ///
@@ -893,7 +897,8 @@ pub enum VersionCommand {
         /// Address of the version, as printed by `anthill bundle list`
         address: Digest,
     },
-    /// Use the previous version of a bundle for new jobs, and withdraw what the current one taught
+    /// Use the previous version of a bundle for new jobs, and withdraw the lessons learned from the current
+    /// one
     ///
     /// If a rollout is active, this aborts it instead.
     Rollback {
@@ -1212,13 +1217,14 @@ impl GlobalOptions {
             .with(invocation::SERVER, self.explicit_server().map(Path::new))
     }
 
-    /// Returns the invocation for suggested commands that continue a job. If this command has no configuration file, it
-    /// uses the job's original one, which may define models that no other does.
+    /// Returns the invocation for suggested commands that continue a job. If this command was given no
+    /// configuration file, the invocation uses the job's original one, which may be the only one that defines
+    /// the job's models.
     pub(crate) fn invocation_for_job(&self, job_id: JobId, data_dir: &Path) -> CliInvocation {
         let call = self.invocation();
         let known = generated_files::config_of(job_id, data_dir).filter(|_| self.config.is_none());
         let Some(config) = known else { return call };
-        // That file may specify another data directory.
+        // Add `--data-dir` too, because the job's configuration file may specify another data directory.
         let data_dir = Some(data_dir).filter(|_| self.data_dir.is_none());
         call.with(invocation::DATA_DIR, data_dir)
             .with(invocation::CONFIG, Some(&config))

@@ -1,5 +1,5 @@
-//! Connects a command to jobs and knowledge: through the named daemon, through the daemon that holds the data
-//! directory, or else locally.
+//! Connects a command to jobs and knowledge: through the daemon given by `--server`, through the daemon that
+//! holds the data directory, or else in this process.
 //!
 //! Commands get the same interface in each case, so they need only one code path. A daemon is found by the socket in
 //! its data directory. An address file is not used, because a killed daemon would leave an address that another process
@@ -41,7 +41,8 @@ struct DaemonConnection {
     is_local: bool,
 }
 
-/// Connects to the named daemon, which must respond, or else to the data directory's daemon if one responds.
+/// Connects to the daemon given by `--server`, and fails if it does not respond. Without that option,
+/// connects to the data directory's daemon, or returns `None` if none responds.
 async fn find_daemon(setting: &CommandContext) -> Result<Option<DaemonConnection>, UserError> {
     if let Some(text) = &setting.server {
         let address = text.parse::<Address>();
@@ -66,9 +67,9 @@ async fn find_daemon(setting: &CommandContext) -> Result<Option<DaemonConnection
     }))
 }
 
-/// Returns the data directory that records where jobs wrote their results and which configuration they were given. For
-/// a daemon named by its socket this is the daemon's directory, because it reads the next job's inputs. Otherwise it is
-/// this process's.
+/// Returns the data directory in which to record the output directories and configuration files of jobs. If
+/// `--server` names a socket, this is that daemon's data directory, because the daemon needs the record to
+/// exclude results from later jobs' inputs. Otherwise it is this process's data directory.
 pub(crate) fn record_dir(setting: &CommandContext) -> PathBuf {
     match setting.server.as_deref().map(str::parse::<Address>) {
         Some(Ok(Address::Socket(socket))) => parent_dir(&socket),
@@ -161,7 +162,8 @@ pub(crate) struct JobBackend {
     host: JobHost,
 }
 
-/// Fetches a bundle that a job file names and only the daemon has, such as the role of a worker.
+/// If a job file names a bundle that does not exist locally, fetches it from the daemon. This is the case for
+/// the role of an SDK worker, for example.
 pub(crate) fn fetch_missing_bundle(
     setting: &CommandContext,
     job: Option<&Path>,
@@ -247,8 +249,8 @@ impl JobBackend {
         }
     }
 
-    /// Adapts a job for submission to this host. For a local daemon, the bundle's path becomes absolute. For a remote
-    /// one, the documents are uploaded first, and the bundle is the daemon's bundle of the same name.
+    /// Adapts a job for submission to this host. For a local daemon, the bundle's path is made absolute. For
+    /// a remote one, the documents are uploaded first, and the job uses the daemon's bundle of the same name.
     pub(crate) async fn prepare_spec(
         &self,
         mut spec: JobSpec,

@@ -200,8 +200,8 @@ const ADVICE_PREFIXES: [&str; 14] = [
     "use ",
 ];
 
-/// Returns a problem and a single remedy. Advice in the message replaces the code's remedy, because it is more
-/// specific.
+/// Splits a message into its problem and a single remedy. Advice at the end of the message replaces the error
+/// code's `remedy`, because it is more specific.
 fn with_one_remedy<'a>(code: &Code, message: &'a str, remedy: &str) -> (&'a str, String) {
     let clauses = message
         .match_indices([':', ';'])
@@ -209,7 +209,8 @@ fn with_one_remedy<'a>(code: &Code, message: &'a str, remedy: &str) -> (&'a str,
     let mut advised = clauses.filter(|(problem, rest)| {
         problem.matches('`').count() % 2 == 0 && ADVICE_PREFIXES.iter().any(|word| rest.starts_with(word))
     });
-    // Messages with other codes quote programs, servers or providers, whose text must not be presented as our advice.
+    // Only messages with these codes are entirely anthill's own. Others may quote programs, servers or
+    // providers, whose text must not be presented as our advice.
     let is_own = [
         &codes::SPEC_VALUE,
         &codes::USAGE,
@@ -220,7 +221,8 @@ fn with_one_remedy<'a>(code: &Code, message: &'a str, remedy: &str) -> (&'a str,
         &codes::DATABASE_UNUSABLE,
     ]
     .contains(&code);
-    // A key's name alone does not state a problem, and several pieces of advice mean several problems.
+    // Do not split if the first part is too short to describe a problem (such as a bare key name), or if
+    // there are several pieces of advice, which indicate several problems.
     if let Some((problem, advice)) = advised.next()
         && is_own
         && problem.split(' ').count() > 3

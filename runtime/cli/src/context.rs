@@ -32,8 +32,8 @@ pub(crate) struct CommandContext {
 }
 
 impl CommandContext {
-    /// Returns the configuration for resuming a job in this process. If it names no policy, the job's recorded policy
-    /// applies.
+    /// Returns the configuration for resuming a job in this process. If it specifies no policy, the policy
+    /// that was recorded for the job applies.
     pub(crate) fn config_for(&self, job_id: JobId) -> Result<Config, UserError> {
         let recorded = job_policy::recorded_policy(&self.config.data.dir, job_id)?;
         if recorded.is_none() || self.config.policy.file.is_some() {
@@ -46,7 +46,8 @@ impl CommandContext {
         Config::load(self.config_file.as_deref(), overrides)
     }
 
-    /// Fails if `--policy` was given. For commands whose job runs on a daemon.
+    /// Fails if `--policy` was given. Used by commands whose job runs on a daemon, where the flag would have
+    /// no effect.
     pub(crate) fn reject_policy_flag(&self) -> Result<(), UserError> {
         if !self.has_policy_flag {
             return Ok(());

@@ -35,7 +35,8 @@ impl FromStr for Assignment {
 }
 
 impl Assignment {
-    /// Changes an argument. It must exist, or a mistyped name would approve the original value.
+    /// Sets an argument, which must already exist. Otherwise a mistyped name would cause the call to be
+    /// approved with its original value.
     pub(crate) fn apply(&self, arguments: &mut Value) -> Result<(), UserError> {
         let Self { name, value } = self;
         let new = match (arguments.get(name), serde_json::from_str(value)) {
@@ -77,7 +78,8 @@ pub(crate) fn parse_arguments(text: &str) -> Result<Value, UserError> {
     Ok(Value::Object(fields))
 }
 
-/// Returns the verdict that approves these arguments. It is an edit only if they differ, because an edit voids other approvals.
+/// Returns the verdict that approves these arguments. It counts as an edit only if they differ from
+/// `original`, because an edit voids other people's approvals.
 pub(crate) fn approval_verdict(arguments: &Value, original: &Value) -> ApprovalVerdict {
     if arguments == original {
         ApprovalVerdict::Approve

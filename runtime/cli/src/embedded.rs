@@ -1,4 +1,5 @@
-//! A node with a temporary data directory, for commands that try something out and persist nothing.
+//! A node with a temporary data directory, for commands such as `role try` and `eval run` that persist
+//! nothing.
 //!
 //! It runs real jobs on the real node. The command can wrap the node's ports to record their traffic or inject faults,
 //! which is not done for nodes that persist their jobs.
@@ -35,7 +36,8 @@ pub(crate) const STOPPED_EXIT: u8 = 130;
 pub(crate) const DRAFT_NOTICE: &str =
     "running as a draft: calls of tools that write are recorded, not executed";
 
-/// Whether trials of a bundle must be drafts. Their ledger is deleted afterwards, so no write could be resolved or undone.
+/// Whether a bundle's jobs on a temporary node must run as drafts, which is the case if it has a write tool.
+/// The effect ledger is deleted afterwards, so a real write could never be resolved or undone.
 pub(crate) fn needs_draft(bundle: &Bundle) -> bool {
     bundle.tools.values().any(|tool| tool.effect.writes())
 }
@@ -57,7 +59,8 @@ impl EmbeddedNode {
         config: &Config,
         wrap: impl FnOnce(NodeArguments) -> NodeArguments,
     ) -> Result<Self, CommandFailure> {
-        // Listen first: once a process has listened for signals, they no longer terminate it by default.
+        // Listen before starting the node. After an earlier listener in this process, signals have lost their
+        // default action, so one that arrived during startup would be ignored.
         let signals = OsSignals::listen()?;
         let folder = tempfile::tempdir().map_err(|error| UserError::new(&codes::DATA_NOT_WRITABLE, error))?;
         let data_dir = folder.path().join("data");

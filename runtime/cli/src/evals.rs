@@ -1,9 +1,10 @@
-//! Evals: a bundle's golden jobs and their expected outcomes, run both normally and under injected faults.
+//! Evals: a bundle's test jobs and their expected outcomes, run both normally and under injected faults.
 //!
-//! An eval is a file `evals/NAME.toml` in a bundle. It is not part of the bundle that a job stores, because a new eval
-//! must not change the address of the roles that it tests. Its job runs on the real node, in a data directory that is
-//! deleted afterwards. Faults are injected between the node and its ports, so the bundle sees them as it would in any
-//! other job. A scripted model with wrong answers is not used, because that would test the script and not the bundle.
+//! An eval is a file `evals/NAME.toml` in a bundle. It is not part of the bundle that a job stores, because
+//! adding an eval must not change the bundle's content address. Its job runs on the real node, in a data
+//! directory that is deleted afterwards. Faults are injected between the node and its ports, so the bundle
+//! sees them as it would in any other job. A scripted model with wrong answers is not used, because that
+//! would test the script and not the bundle.
 
 mod commit;
 mod compare;
@@ -75,7 +76,8 @@ pub enum EvalJob {
     Inline(Box<JobSpec>),
 }
 
-/// Accepts a path or a job. With an untagged enum, a misspelt key would only be reported as matching no variant.
+/// Accepts a path or an inline job. Not an untagged enum, because a misspelt key would then only be reported
+/// as matching no variant.
 impl<'de> Deserialize<'de> for EvalJob {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct PathOrJob;
@@ -105,14 +107,14 @@ pub struct ReadyEval {
     /// The file name, without its extension.
     pub name: String,
     pub eval: Eval,
-    /// Runs one task at a time, so that its calls have a defined order.
+    /// The eval's job, limited to one task at a time so that its calls have a defined order.
     pub job: JobSpec,
     /// A stored bundle to run instead of the directory that the job names.
     pub kept: Option<Arc<BundleWithFiles>>,
 }
 
-/// Loads the evals in the bundle `home`, or the one named `only`, to run against `bundle`, which is usually the same.
-/// All of them are validated before any runs.
+/// Loads the evals in the bundle directory `home`, or only the one named `only`. They run against `bundle`,
+/// which is usually the same directory. All of them are validated before any runs.
 pub fn load_evals(home: &Path, bundle: &Path, only: Option<&str>) -> Result<Vec<ReadyEval>, UserError> {
     // Open the bundle first, so that its errors are not reported as errors of a job.
     bundles::open(bundle)?;

@@ -1,6 +1,7 @@
 //! Writes a job's result to its output directory, each file atomically.
 //!
-//! The directory is created first, so that nothing is spent on a job whose result could not be written.
+//! The directory is created before the job starts, so that no money is spent on a job whose result cannot be
+//! written.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};

@@ -1,8 +1,9 @@
 //! Records this process's invocation, so that the commands it prints can be pasted into a shell unchanged.
 //!
-//! A printed command repeats the program name as typed, the data directory, the configuration and the daemon. Without
-//! them it would look for a job elsewhere. All suggested commands are formatted here, even in error messages.
-//! Documentation pages, such as the output of `explain`, use the default program name.
+//! A printed command repeats the program name as typed and the options for the data directory, the
+//! configuration and the daemon. Without them it would look for the job in the wrong place. All suggested
+//! commands are formatted here, including those in error messages. Documentation pages, such as the output of
+//! `explain`, use the default program name.
 
 use std::borrow::Cow;
 use std::ffi::{OsStr, OsString};
@@ -79,7 +80,7 @@ impl CliInvocation {
         }
     }
 
-    /// Recovers what it can of the invocation from a command line that failed to parse.
+    /// Recovers as much of the invocation as possible from a command line that failed to parse.
     pub fn from_raw_args(words: &[OsString]) -> Self {
         let call = Self::of(
             words

@@ -108,14 +108,14 @@ impl JobFlags {
     }
 }
 
-/// The step limits for an agent file in a workspace: the job's budget, at which it pauses, and the limit per task, at
-/// which the task fails.
+/// The step limits for an agent file that runs in a workspace: the budget at which the job pauses, and the
+/// limit at which a task fails.
 const WORKSPACE_STEPS: (u64, u32) = (200, 1000);
 
 /// The step budget of a team without a job file. The job pauses when it is used up.
 const TEAM_STEPS: u64 = 2000;
 
-/// The step limit of each task of such a team. A lead uses one step per delegation.
+/// The step limit per task for a team without a job file. A delegating agent uses one step per delegation.
 const TEAM_STEPS_PER_TASK: u32 = 200;
 
 /// The number of documents assumed when a plan is validated, before the real ones are counted.
@@ -235,7 +235,8 @@ pub fn load_or_make(path: Option<&Path>, flags: JobFlags) -> Result<JobSpec, Use
     finalize_spec(spec, (Path::new(""), "the command line"), flags)
 }
 
-/// Returns the bundle name in a job file if no file or directory of that name is next to it.
+/// Returns the name of the bundle that a job file refers to, if no file or directory of that name is next to
+/// the job file.
 pub(crate) fn missing_bundle(path: &Path) -> Option<String> {
     let spec: JobSpec = document::load(path.is_file().then_some(path)?, &codes::SPEC_MISSING).ok()?;
     let name = String::from(spec.bundle?);
@@ -281,7 +282,7 @@ fn agent_file_job(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
 /// Builds the job that runs a directory of roles.
 fn team_job(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
     let shown = path.display();
-    // Use the directory's job file if there is one, or its budget would be ignored.
+    // Use the directory's job file if there is one, so that its budget applies.
     if let Some(file) = ["job.toml", "job.json"]
         .map(|name| path.join(name))
         .iter()

@@ -1,7 +1,8 @@
 //! The policy file under which a job last ran without a daemon.
 //!
-//! Each command that continues such a job starts a new node. If it is given no policy, it uses the job's: otherwise, omitting
-//! `--policy` from `anthill approval approve` would run the rest of the job without rules.
+//! Each command that continues such a job starts a new node. If the command is given no policy, it uses the
+//! recorded one. Otherwise, omitting `--policy` from `anthill approval approve` would run the rest of the job
+//! without rules.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
@@ -39,8 +40,8 @@ pub(crate) fn recorded_policy(data_dir: &Path, job_id: JobId) -> Result<Option<P
     }
 }
 
-/// Fails if a job would run in this process without the policy or limits of the stopped daemon that owns the data
-/// directory.
+/// Fails if the data directory belongs to a stopped daemon whose policy or limits `config` lacks, because a
+/// job in this process would bypass them.
 pub(crate) fn require_daemon_controls(config: &Config) -> Result<(), UserError> {
     let Some(control) = anthill_daemon::policy::missing_restriction(config) else {
         return Ok(());

@@ -108,7 +108,8 @@ pub fn run_with(arguments: impl IntoIterator<Item = OsString>, natives: Natives)
 /// Runs a command line, including the program's name, and returns the exit code.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
-    // An application that passes its own command line may have been re-executed as a launcher or an extractor.
+    // An application that passes its own command line may have been re-executed by anthill as a helper
+    // process: a program launcher or a text extractor.
     if arguments.iter().cloned().eq(std::env::args_os())
         && let Some(exit) = anthill_programs::launch_if_requested(arguments.iter().cloned())
             .or_else(|| boot::extract_if_requested(arguments.iter().cloned()))
@@ -183,7 +184,8 @@ fn handle_parse_error(error: &clap::Error) -> Result<u8, CommandFailure> {
     Err(UserError::new(&codes::USAGE, without_database_url(usage_line(&text)) + &hint).into())
 }
 
-/// Returns the command that lists the possible values of the first missing argument.
+/// Returns the command that lists the possible values of the first missing argument, such as `job list` for
+/// `<JOB>`.
 fn listing_command(rendered: &str) -> Option<&'static str> {
     let lists = [
         ("<JOB>", "job list"),

@@ -23,8 +23,8 @@ pub(crate) fn start(config: &TelemetryConfig, bars: &MultiProgress) -> Result<Lo
         .with_env_filter(filter)
         .with_ansi(coloured && config.log_format == LogFormat::Text)
         .with_span_events(FmtSpan::NONE)
-        // Internal errors would be printed to the stream that has just failed, which panics. A daemon would then exit
-        // when its log's reader does.
+        // The subscriber would report a failed write on the same broken stream, which panics. A daemon would
+        // then exit whenever the reader of its log does.
         .log_internal_errors(false)
         .with_writer(move || LogWriter(bars.clone()));
     let (log, started) = match config.log_format {

@@ -31,8 +31,8 @@ pub(crate) fn reads(config: &Config, caller: &Caller) -> Result<Arc<dyn Knowledg
     Ok(service(config, Arc::new(store), AuxiliaryStores::default()).reads(caller))
 }
 
-/// Opens the knowledge store exclusively, for changes. The second value holds the data directory and must be stopped
-/// afterwards.
+/// Opens the knowledge store exclusively, for changes. The returned `OfflineKnowledge` locks the data
+/// directory and must be stopped afterwards.
 pub(crate) async fn control(
     config: &Config,
     caller: &Caller,
@@ -98,8 +98,8 @@ impl Models for LazyModels {
     }
 }
 
-/// Returns the number that identifies this node in its facts and in its fleet's certificates. Assigns one if the data
-/// directory has none yet.
+/// Returns the number that identifies this node in replicated knowledge and in fleet certificates. Assigns
+/// one if the data directory has none yet.
 pub(crate) async fn ensure_node_number(config: &Config) -> Result<u64, UserError> {
     if let Some(store) = boot::open_knowledge_read_only(config)?
         && let Some(number) = node_number(&store).await?

@@ -1,16 +1,16 @@
 //! Tracks the output directories of a data directory's jobs, and the files written there.
 //!
-//! The record is a small separate file in the data directory, because it must exist before a job lists its inputs, and
-//! because the journal of another job, which may have run anywhere, does not contain directories. It provides three
-//! guarantees:
+//! The record is a small separate file in the data directory. Journals cannot replace it: it must exist
+//! before a job lists its inputs, and a journal does not contain output directories, since its job may have
+//! run anywhere. The record provides three guarantees:
 //!
 //! - No job reads results as documents. A directory created for results is excluded entirely. If results were written
 //!   next to a user's documents, only the written files are excluded, and only while they are unmodified.
 //! - A resumed job writes to the directory in which it started.
 //! - Only a result of the same question over the same inputs is replaced, never another job's result or a user's file.
 //!
-//! File names alone are not used, because a document may also be called `brief.md`. A result that is missing from the
-//! record is recognized by the report next to it.
+//! Results are not recognized by file name alone, because a document may also be called `brief.md`. A result
+//! that is missing from the record is recognized by the `result.json` next to it.
 //!
 //! The record also stores which configuration a job was given, because that is not part of the job and a command that
 //! resumes the job needs it.
@@ -53,13 +53,13 @@ pub struct OutputTarget {
     question_hash: Digest,
     /// Like `question_hash`, but with absolute paths and the data directory's own path. It is stored in `result.json`.
     pub(crate) absolute_hash: Digest,
-    /// Empty if it is no longer known.
+    /// The job's goal, or empty if it is unknown.
     goal: String,
     inputs: Vec<PathBuf>,
     /// The possible names of the result files.
     file_names: Vec<String>,
-    /// The job's name, if the directory was derived from it. `None` if the user named the directory, or the job started
-    /// there.
+    /// The job's name, if the directory was derived from it. `None` if the user named the directory, or a
+    /// resumed job reuses its original one.
     chosen_for: Option<String>,
 }
 
@@ -147,8 +147,9 @@ impl Outputs {
         .await
     }
 
-    /// Checks that these files overwrite nothing that must be preserved, and records them as written. Call this before
-    /// writing them, so that they are not mistaken for documents if the process is killed in between.
+    /// Checks that these files overwrite nothing that must be preserved, and records them as results. Call
+    /// this before writing them, so that they are not mistaken for documents if the process is killed in
+    /// between.
     pub async fn announce(&self, target: &OutputTarget, files: &[ResultFile]) -> Result<(), CommandFailure> {
         self.announce_contents(target, &export::file_digests(files)).await
     }
@@ -358,7 +359,7 @@ impl OutputRecord {
             !self.is_taken(folder, wanted) && self.check(&target).is_ok()
         };
         let mut folders = (1..=FOLDERS_MAX).map(|number| results::default_folder(name, number));
-        // If none is free, return the first one, whose check then reports the reason.
+        // If none is free, return the first one, so that `check` later reports why it cannot be used.
         folders
             .find(is_free)
             .unwrap_or_else(|| results::default_folder(name, 1))
@@ -381,8 +382,8 @@ impl OutputRecord {
         match written {
             Some((_, question)) if question.is_none_or(|of| of == target.question_hash) => Ok(()),
             Some(_) => refused("it is the result of another job"),
-            // The data directory that recorded the file is gone, so rely on the report or brief in the output
-            // directory.
+            // The file is not in the record, for example because its data directory was deleted, so rely on
+            // the report or brief in the output directory.
             None if report::vouches_for(&target.folder, name, content, target.absolute_hash) => Ok(()),
             None if results::BRIEF_NAMES.contains(&name) && target.has_matching_brief() => Ok(()),
             None => refused("it was not written by a job in this data directory, or has been modified since"),
@@ -390,9 +391,10 @@ impl OutputRecord {
     }
 }
 
-/// Hashes a job's goal and inputs, which together identify its question. `seen` maps each path: relative to the data
-/// directory, an input that moves with it keeps its hash. For any bundle but the built-in one, its name and the
-/// parameters are included, because they alone may determine what the job does.
+/// Hashes a job's goal and inputs, which together identify its question. `seen` transforms each path before
+/// it is hashed; making paths relative to the data directory keeps the hash stable if both move together. For
+/// any bundle but the built-in one, the bundle's name and the job's parameters are included too, because they
+/// alone may determine what the job does.
 fn question_hash(spec: &JobSpec, bundle: &Bundle, seen: impl Fn(PathBuf) -> PathBuf) -> Digest {
     let mut parts = vec![spec.goal.clone().into_bytes()];
     for input in &spec.inputs {

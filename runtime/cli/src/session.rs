@@ -66,7 +66,7 @@ pub struct JobSession<'a> {
     pub(crate) teaches: bool,
     /// The error of `--teach`, which is reported after the result has been written.
     teaching_problem: Option<UserError>,
-    /// The lessons of the job once it has stopped, with their line in the summary.
+    /// The lessons that the job learned and used, with their summary line. Set once the job has stopped.
     lessons: Option<(JobLessons, String)>,
     approver: Approver,
     /// The policy file of this process's node, if any.
@@ -348,7 +348,7 @@ impl<'a> JobSession<'a> {
         let answered = answer.submit(&*self.backend.control).await?;
         self.approver.skip(&answered.row);
         self.view.close();
-        // The job is running again, and must not stop because its output has no reader.
+        // Ignore output errors: the job is running again, and must not stop because of a closed pipe.
         let _ = if self.console.is_json() {
             self.console.object(&json!({ "call": answered }))
         } else {
@@ -437,7 +437,7 @@ impl<'a> JobSession<'a> {
             target.absolute_hash,
             &export::file_digests(&files),
         )?);
-        // The other files keep their positions in the summary.
+        // Move the items file to the end, so that the other files keep their positions in the summary.
         files.sort_by_key(|(name, _)| *name == results::items_name(&row.name));
         Ok(Some((body, files)))
     }
@@ -454,7 +454,7 @@ impl<'a> JobSession<'a> {
     async fn finish(&mut self, job_id: JobId, from_seq: u64) -> Result<Option<JobRow>, CommandFailure> {
         let end = self.watch_with_approvals(job_id, from_seq).await;
         let mut taught = None;
-        // Use the knowledge actor now, because it stops with the node.
+        // Teach and read the lessons before the node is stopped, because its knowledge actor stops with it.
         if let Ok(Some(JobEnd {
             problem: None,
             status,
@@ -642,7 +642,7 @@ impl<'a> JobSession<'a> {
             let skipped = self.skipped_files(row.job_id).await?;
             return Ok(Some(ResultSummary::other(written, skipped, row.status)));
         };
-        // Write the texts first, because a directory that contains the brief counts as complete.
+        // Write the extracted texts first, because a directory that contains the brief counts as complete.
         let texts = texts::write(&*self.backend.jobs, row.job_id, &brief, &target.folder).await?;
         let mut written = export::write(&target.folder, &files).await?;
         written.extend(texts);

@@ -12,7 +12,7 @@ use crate::document;
 
 const FILE: &str = "anthill.toml";
 
-/// Each table of the configuration, with the errors that its settings can prevent.
+/// Each TOML table of the configuration, with the errors that its settings can prevent.
 static PREVENTED: [(&str, &[&Code]); 2] = [
     (
         "models",
@@ -39,7 +39,8 @@ static PREVENTED: [(&str, &[&Code]); 2] = [
     ),
 ];
 
-/// Adds the hint to the error of a command that was given no configuration, if the file has a relevant table.
+/// Adds the hint to an error if `anthill.toml` has a table that could have prevented it. For commands that
+/// were given no configuration.
 pub(crate) fn add_hint(mut problem: UserError) -> UserError {
     let path = Path::new(FILE);
     let table = PREVENTED.iter().find(|(_, codes)| codes.contains(&problem.code));

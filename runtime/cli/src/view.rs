@@ -1,8 +1,9 @@
 //! The progress display of a running job.
 //!
-//! [`ProgressTracker`] folds the journal's frames, without I/O, into counts and notes. Their presentation depends on the
-//! audience: bars on a terminal, lines in a pipe, JSON objects for programs, and nothing in quiet mode. The view
-//! consumes the same frames that a resumed process would read, so it can lag but is never wrong.
+//! [`ProgressTracker`] folds the journal's frames, without I/O, into counts and notes. Their presentation
+//! depends on the audience: bars on a terminal, lines in a pipe, JSON objects for programs, and nothing in
+//! quiet mode. The view reads the same frames that a resumed process would, so it can lag behind the job but
+//! never disagrees with it.
 
 pub(crate) mod actor_tree;
 pub mod call;

@@ -7,9 +7,9 @@
 //! system permits, its owner and group. A file that is not writable is not replaced, even if its directory would allow
 //! that.
 //!
-//! Truncating the target is not used: it would preserve links and modes automatically, but a full disk would also
-//! destroy the old content. The temporary file has a hidden random name, is created exclusively, and is readable only
-//! by its owner until it gets the target's mode.
+//! The target is not truncated and rewritten in place. That would preserve links and modes automatically, but
+//! a full disk would destroy the old content. The temporary file has a hidden random name, is created
+//! exclusively, and is readable only by its owner until it gets the target's mode.
 
 use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, Write as _};
@@ -216,8 +216,8 @@ fn without_name(error: &io::Error) -> io::Error {
     raw.map_or_else(|| error.kind().into(), io::Error::from_raw_os_error)
 }
 
-/// Gives the temporary file the mode of the file that it replaces, and its owner and group if permitted. If the group
-/// cannot be preserved, it gets no more permissions than others have.
+/// Gives the temporary file the mode of the file that it replaces, and also that file's owner and group if
+/// permitted. If the group cannot be preserved, the new group gets no more permissions than other users have.
 fn copy_permissions(draft: &File, old: &Metadata) -> io::Result<()> {
     let new = draft.metadata()?;
     let is_same = (new.uid(), new.gid()) == (old.uid(), old.gid());

@@ -15,10 +15,10 @@ use serde_json::{Value, json};
 use crate::api::Api;
 use crate::site::{FormFields, invalid, url};
 
-/// Maximum number of jobs of one bulk action.
+/// Maximum number of jobs in one bulk action.
 pub(crate) const BULK_JOBS_MAX: usize = 1000;
 
-/// Number of a bulk action's requests in flight.
+/// Maximum number of concurrent requests of a bulk action.
 const BULK_CONCURRENCY: usize = 4;
 
 /// Performs the action at `path` and returns the notice to show, or `None` if there is no such action.
@@ -204,7 +204,8 @@ async fn post_change(api: &Api, path: &str, body: &Value, notice: &str) -> Resul
     Ok(format!("{notice}{more}"))
 }
 
-/// Returns a notice if the policy has denied an edited call, or has yet to decide. It decides when the job resumes, so this waits up to 5 s.
+/// Waits up to 5 s for the policy to check an approved, edited call, which happens when the job resumes.
+/// Returns a notice if the call was denied or is still undecided.
 async fn policy_notice(api: &Api, approved: &Value) -> Option<String> {
     for _ in 0..50 {
         let path = format!("effects/{}", approved["call_id"].as_str()?);

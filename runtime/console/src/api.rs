@@ -46,7 +46,8 @@ impl Api {
             .header(TENANT_HEADER, &self.tenant)
     }
 
-    /// Returns the body of a successful response, or the error of a problem document.
+    /// Sends a request and returns the response body. An error response (a problem document) becomes a
+    /// `UserError`.
     pub(crate) async fn send(&self, request: Builder, body: Body) -> Result<Bytes, UserError> {
         let request = request
             .body(body)
@@ -90,7 +91,7 @@ impl Api {
         Ok(self.get::<Page<T>>(path, &[]).await?.rows)
     }
 
-    /// Posts JSON, and returns the response, or null if it is empty.
+    /// Posts JSON, and returns the response, or null if it is empty or not JSON.
     pub(crate) async fn post(&self, path: &str, body: &Value) -> Result<Value, UserError> {
         let bytes = self
             .send(self.request(Method::POST, path), body.to_string().into())

@@ -7,7 +7,7 @@ use axum::response::{IntoResponse as _, Response};
 
 use crate::sessions::derive;
 
-/// Names, content types and contents.
+/// The name, content type and content of each asset.
 const FILES: [(&str, &str, &str); 3] = [
     (
         "console.css",
@@ -30,7 +30,8 @@ pub(crate) fn link(name: &str) -> String {
     format!("assets/{}/{name}", *VERSION)
 }
 
-/// Serves a file. During an upgrade a node may get a request for another version, and that response must not be cached.
+/// Serves an asset. During an upgrade, a node may be asked for a version other than its own; that response
+/// must not be cached.
 pub(crate) fn serve(version: &str, name: &str) -> Option<Response> {
     let (_, kind, content) = FILES.into_iter().find(|(known, ..)| *known == name)?;
     let cache = if version == *VERSION {

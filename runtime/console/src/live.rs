@@ -23,10 +23,11 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// The pause as a multiple of the time that rendering took, which limits one page's share of a core.
+/// The pause between renders, as a multiple of the last render's duration. This limits the CPU time that one
+/// page uses.
 const PAUSE_FACTOR: u32 = 20;
 
-/// Maximum number of streams of one tenant.
+/// Maximum number of open streams per tenant.
 const STREAMS_MAX: usize = 32;
 
 static STREAMS: LazyLock<TenantSemaphores> = LazyLock::new(|| TenantSemaphores::new(STREAMS_MAX));

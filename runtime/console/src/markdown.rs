@@ -22,8 +22,8 @@ fn elements(source: &str) -> Option<String> {
     let mut events = Parser::new_ext(source, Options::ENABLE_TABLES).into_offset_iter();
     let mut out = String::new();
     let mut open = Vec::new();
-    // The end offset of the source shown so far. The parser may skip only markup characters that have no other common
-    // meaning, which excludes `\`, `_`, `+` and `>`.
+    // `shown` is the end offset of the source rendered so far. To keep text from being hidden, the parser may
+    // skip only characters that are almost always markup; `\`, `_`, `+` and `>` are not.
     let mut shown = 0;
     let is_markup = |skipped: &str| {
         skipped
@@ -76,7 +76,8 @@ fn elements(source: &str) -> Option<String> {
     is_markup(&source[shown..]).then_some(out)
 }
 
-/// Returns the name of a tag's element. Emphasis within a word is more likely arithmetic, as in `2*3*4`.
+/// Returns the HTML element for a tag, or `None` if it is unsupported. That includes emphasis within a word,
+/// which is more likely arithmetic, as in `2*3*4`.
 const fn element(tag: &Tag<'_>, is_in_word: bool) -> Option<&'static str> {
     Some(match tag {
         Tag::Paragraph => "p",

@@ -1,7 +1,7 @@
 //! Signing in at an identity provider: the authorization code flow with PKCE.
 //!
-//! The browser holds one random secret in a cookie, from which the state, the nonce and the verifier are derived. So the callback
-//! may reach any node.
+//! The state, nonce and PKCE verifier are all derived from one random secret in a browser cookie, so any node
+//! can handle the callback.
 
 use std::sync::Arc;
 
@@ -73,7 +73,8 @@ pub(crate) async fn start(site: &SiteContext, name: &str, next: &str) -> Result<
         .into_response())
 }
 
-/// Exchanges the code of a callback, and returns the grant and the page that the person wanted.
+/// Exchanges the callback's authorization code for a grant. Also returns the page that the person originally
+/// requested.
 pub(crate) async fn finish(site: &SiteContext, callback: &FormFields) -> Result<(Grant, String), UserError> {
     let flow = FormFields::parse(site.cookie(COOKIE).unwrap_or_default().as_bytes());
     let secret = flow.get("secret");

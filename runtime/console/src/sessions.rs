@@ -1,7 +1,8 @@
 //! Sessions and one-time links. They are in the control store, so they work on every node of a cluster.
 //!
-//! A row holds the person's credential, which the API checks on every request. It is encrypted with a key derived from
-//! the token, and the row's name is another hash of the token, so the store alone reveals nothing.
+//! A row holds the person's credential, which the API checks on every request. The credential is encrypted
+//! with a key derived from the token, and the row is named by a different hash of the token, so the store
+//! alone reveals neither.
 
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
@@ -20,7 +21,7 @@ const SPACE: ControlSpace = ControlSpace::Sessions;
 /// Maximum number of expired rows that are removed whenever a token is created.
 const SWEEP_ROWS: usize = 8;
 
-/// The purpose of a token. One kind is not accepted as the other.
+/// The purpose of a token. A link token is not accepted as a session token, or vice versa.
 #[derive(Clone, Copy)]
 pub(crate) enum AuthTokenKind {
     Session,

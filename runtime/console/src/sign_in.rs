@@ -31,12 +31,13 @@ pub(crate) fn page(site: &SiteContext, next: &str, problem: Option<&UserError>) 
         input type="hidden" name="csrf" value=(nonce);
         input type="hidden" name="next" value=(next);
     };
-    // Someone else's link must not replace a session unnoticed.
+    // On a public console, require a click if there is a session, so that someone else's link cannot silently
+    // replace it.
     let is_automatic = !site.settings.is_public || site.cookie(SESSION).is_none();
     let content = html! {
         h1 { "Sign in" }
         @if let Some(problem) = problem { (widgets::problem(problem)) }
-        // The link's token is in the fragment, which reaches neither logs nor link previews.
+        // The link's token is in the URL fragment, so it is never sent to server logs or link previews.
         form #link method="post" action="sign-in" hidden data-automatic[is_automatic] {
             (hidden)
             input type="hidden" name="link";

@@ -18,7 +18,7 @@ use serde_json::json;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
-/// Maximum size of a form without files: the largest arguments of a call, URL-encoded.
+/// Maximum size of a form without files. It fits the largest allowed tool call arguments, URL-encoded.
 const FORM_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The console of a daemon.

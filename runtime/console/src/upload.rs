@@ -111,7 +111,7 @@ async fn read(visit: &Visit, mut request: Request) -> Result<(FormFields, [Files
             continue;
         };
         visit.check_csrf(form.get("csrf"))?;
-        // A field without a chosen file has an empty name.
+        // A file input with no file selected has an empty file name.
         if !name.is_empty()
             && files[usize::from(part.name() == Some("rows"))]
                 .insert(name.clone(), part.bytes().await.map_err(broken)?.into())

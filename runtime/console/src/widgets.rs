@@ -31,7 +31,8 @@ pub(crate) fn sentence(text: &str) -> Markup {
 }
 
 pub(crate) fn problem(problem: &UserError) -> Markup {
-    // The remedies of these codes apply to the command line, and their messages already explain what to do.
+    // Hide the remedies of these codes: they are written for the command line, and the messages already
+    // explain what to do.
     let has_remedy = ![
         &codes::CALLER_UNKNOWN,
         &codes::CALLER_REFUSED,
@@ -143,7 +144,7 @@ pub(crate) fn reasons(why: &JobExplanation) -> Markup {
     html! {
         ul.reasons { @for reason in &why.reasons { li {
             p { (sentence(&reason.text)) @if let Some(since) = reason.since.filter(|_| reason.kind != ReasonKind::Ended) { span.muted { " · since " (time(since)) } } }
-            // The console has its own buttons for these.
+            // Omit the remedy, which is a CLI command, if the home page has a card for this reason.
             @if let Some(remedy) = reason.remedy.as_ref().filter(|_| !is_answerable(reason.kind)) { p.muted { (sentence(remedy)) } }
         } } }
     }

@@ -86,13 +86,13 @@ codes! {
     USAGE = "AH0114", 2, "invalid command line", "see `anthill help`";
     /// A bundle cannot be used.
     BUNDLE_INVALID = "AH0115", 2, "invalid bundle", "fix the reported problem; `anthill bundle check DIR` checks every file";
-    /// A table that cannot be read, or does not fit its role.
+    /// A table cannot be read, or does not match the role that runs on it.
     TABLE_INVALID = "AH0116", 2, "the table cannot be used", "fix the file, the role or the options for `rows`";
     /// A file exceeds its size limit.
     FILE_TOO_LARGE = "AH0120", 2, "file too large", "check that it is the right file; the message gives the limit";
     /// The standard output stream cannot be written.
     STDOUT_NOT_WRITABLE = "AH0121", 4, "cannot write to standard output", "redirect it elsewhere, or free space at the destination";
-    /// The lab's program cannot be started.
+    /// The lab executable (`tests/lab`) cannot be started.
     LAB_MISSING = "AH0122", 4, "the lab is not installed", "in a checkout of anthill, run `cargo install --path tests/lab --locked`";
     /// A price table cannot be imported.
     PRICES_INVALID = "AH0123", 2, "cannot import the price table", "pass the raw model_prices_and_context_window.json from LiteLLM's repository";
@@ -116,7 +116,7 @@ codes! {
     DATA_CORRUPT = "AH0204", 4, "the store is damaged", "restore a backup with `anthill restore FILE`; `anthill explain AH0204` lists other options";
     /// The store stopped after a failed write.
     STORE_STOPPED = "AH0205", 4, "the store stopped after a failed write", "check the disk, then `anthill job resume JOB`";
-    /// The data was written by a newer program.
+    /// The data was written by a newer version of anthill.
     DATA_TOO_NEW = "AH0206", 4, "the data was written by a newer version of anthill", "upgrade anthill; the data was left untouched";
     /// There is no data directory.
     DATA_MISSING = "AH0207", 4, "data directory not found", "run a job first, or specify the directory with `--data-dir`";
@@ -180,7 +180,7 @@ codes! {
     CONVERSATION_NOT_FOUND = "AH0409", 6, "no such conversation", "check the key and the tenant, or start it with a message that has `settings`";
     /// A conversation has rejected a message.
     CONVERSATION_CLOSED = "AH0410", 1, "the conversation does not accept the message", "send it again when the cause has passed";
-    /// A chat without a terminal reached a paused turn.
+    /// A chat that has no terminal to prompt on reached a paused turn.
     TURN_PAUSED = "AH0411", 3, "the conversation's turn is paused", "continue the chat in a terminal with its `--key`, to approve or stop the turn and read its reply";
     /// No such actor.
     ACTOR_NOT_FOUND = "AH0412", 6, "no such running actor", "list the actors and their ids with `anthill tree --ids`";
@@ -234,7 +234,7 @@ codes! {
     VERDICT_REFUSED = "AH0607", 2, "the verdict was rejected", "see the message for which tasks accept a verdict";
     /// No such receipt.
     RECEIPT_NOT_FOUND = "AH0608", 6, "no such receipt", "use the receipt that recall returned, with an API key of the same tenant";
-    /// The node that issued a receipt, and must count its outcome, is unavailable.
+    /// The node that issued a receipt is unavailable, and only it can record the outcome.
     ISSUER_AWAY = "AH0609", 4, "the node that issued the receipt is unavailable", "try again later; `anthill node list` shows the node's state";
     /// Authentication failed.
     CALLER_UNKNOWN = "AH0701", 7, "authentication failed", "set ANTHILL_KEY to a valid API key, such as the one in `admin.key` in the daemon's data directory; to create another, run `anthill key create NAME` on the daemon's machine without `--server`";

@@ -61,7 +61,7 @@ impl AgentFailure {
     }
 }
 
-/// Codes of host failures. Their messages may reveal paths and any tenant's work.
+/// Codes of failures of the host machine. Their messages may reveal local paths and other tenants' data.
 static HOST_FAILURE_CODES: [&Code; 11] = [
     &codes::DATA_CORRUPT,
     &codes::DATA_MISSING,

@@ -134,7 +134,7 @@ id!(
 );
 
 id!(
-    /// One signal: its content, hashed.
+    /// One signal. The id is a hash of its content.
     SignalId,
     "signal"
 );
@@ -151,7 +151,8 @@ id!(
 );
 
 impl ApprovalId {
-    /// Derives the id from everything that the approval covers. `earlier` is the call's previous approval request.
+    /// Derives the id from everything that the approval covers. `earlier` is the id of the call's previous
+    /// approval request, and `binding` is the hash of the tool's version and the deciding rule.
     pub fn derive(call_id: ToolCallId, earlier: Option<Self>, binding: &[u8], arguments: &[u8]) -> Self {
         let earlier = earlier.map_or([0; 16], |earlier| earlier.0);
         let parts: [&[u8]; 3] = [&earlier, binding, arguments];
@@ -167,8 +168,8 @@ impl JobId {
         id
     }
 
-    /// The marker that follows the timestamp in the id of a plain call. The stores' indexes and SQL functions also test
-    /// for it.
+    /// The marker that follows the timestamp in the job id of a plain call, which is a model endpoint call
+    /// outside any task. The stores' indexes and SQL functions also test for it.
     const CALL: [u8; 4] = *b"call";
 
     /// Returns this id, marked as a plain call to the model endpoint.
@@ -251,8 +252,8 @@ impl StepId {
         Self(derive("step", task_id.as_bytes(), &[&seq.to_le_bytes()]))
     }
 
-    /// Returns the id of the `nth` step that started concurrently with another, in the task run that started at step
-    /// number `seq`.
+    /// Returns the id of a step that starts while another step of the task is in flight. `seq` is the step
+    /// number at which the agent's run started, and `nth` counts such steps within that run.
     pub fn beside(task_id: TaskId, seq: u32, nth: u32) -> Self {
         Self(derive(
             "step beside",
@@ -286,11 +287,12 @@ impl SignalId {
         Self(derive("signal", &[0; 16], parts))
     }
 
-    /// The prefix of a measure's id. A signal's id is a hash, and matches it with probability 2^-48.
+    /// The prefix of ids that `measure` returns. A signal's id is a hash, and has this prefix with
+    /// probability 2^-48.
     const MEASURE: [u8; 6] = *b"\0meas\0";
 
-    /// Returns the id under which a quantity, such as token usage, is measured for runs with this signal. Its prefix
-    /// distinguishes it from a signal's id.
+    /// Returns the id under which the quantity `what`, such as token usage, is recorded for runs with this
+    /// signal. Its prefix distinguishes it from a signal's id.
     #[must_use]
     pub fn measure(self, what: &str) -> Self {
         let mut bytes = derive("measure", &self.0, &[what.as_bytes()]);
@@ -298,7 +300,7 @@ impl SignalId {
         Self(bytes)
     }
 
-    /// Whether this id belongs to a measure rather than a signal.
+    /// Whether this id was created by `measure`, as opposed to identifying a signal.
     pub fn is_measure(self) -> bool {
         self.0.starts_with(&Self::MEASURE)
     }

@@ -1,10 +1,10 @@
 //! Cardinality limits for metric labels. A limited number of names of each kind get their own label, and the rest share
 //! [`OTHER`].
 //!
-//! Tenants name their roles and tools freely, and a time series lives as long as the process. All crates share one set
-//! of names, so a name that has its own label in one series has it in all of them. No tenant can exhaust the capacity:
-//! it may add a name only while it has fewer names than there are free slots. A fixed share per tenant is not used,
-//! because most daemons have one tenant.
+//! Tenants name their roles and tools freely, and a time series lives as long as the process. All crates
+//! share one set of names, so a name that has its own label in one series has it in all of them. To keep one
+//! tenant from filling the set, a tenant may add a name only while it has added fewer names than there are
+//! free slots. A fixed share per tenant is not used, because most daemons have one tenant.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -29,7 +29,7 @@ pub struct Labels {
 }
 
 impl Labels {
-    /// Creates an empty set that holds up to `most` names.
+    /// Creates an empty set that holds up to `capacity` names.
     const fn new(capacity: usize) -> Self {
         Self {
             capacity,

@@ -1,5 +1,5 @@
-//! The types that all crates share, and the ports (traits) between them. The JSON Schemas that bundles call contracts
-//! are in `bundle`.
+//! The types that all crates share, and the ports (traits) between them. The crate is unrelated to a bundle's
+//! contracts (JSON Schemas), which are in `bundle`.
 //!
 //! This crate has no actors, and no I/O besides the system clock. Put behavior elsewhere, because every edit here
 //! rebuilds all crates.

@@ -1,7 +1,7 @@
 //! Encoding and decoding of stored records, which distinguishes data of a newer version from corruption.
 //!
-//! Every record that an older version wrote still decodes. So a record whose hash is intact and whose encoding is well
-//! formed, but which does not match its type, was written by a newer version. Callers must check the hash first.
+//! Records written by older versions always decode. A record with an intact hash and a well-formed encoding
+//! that does not match its type must therefore come from a newer version. Callers must check the hash first.
 
 use std::fmt::Display;
 
@@ -12,8 +12,8 @@ use serde::{Deserialize as _, Serialize};
 use crate::job::event::{BASE_FORMAT, JobEvent};
 use crate::ports::store::StoreError;
 
-/// Appends a record that requires `format` to `bytes`. Formats after the base format encode fields by name, so any
-/// optional field can be omitted.
+/// Encodes `record` in `format` and appends it to `bytes`. Formats after the base format encode fields by
+/// name, so any optional field can be omitted.
 pub fn encode(
     record: &(impl Serialize + ?Sized),
     format: u8,
@@ -62,7 +62,7 @@ fn classify_decode_error(what: &dyn Display, bytes: &[u8], error: &DecodeError) 
 }
 
 fn is_at_end(decoder: &mut rmp_serde::Deserializer<ReadRefReader<'_, [u8]>>) -> bool {
-    // Only a top-level value fails with this error when no byte is left; `u8` reads nothing nested.
+    // Reading a `u8` fails with this error only if no bytes are left, because it reads no nested values.
     matches!(u8::deserialize(decoder), Err(DecodeError::InvalidMarkerRead(_)))
 }
 

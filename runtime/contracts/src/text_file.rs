@@ -19,15 +19,15 @@ pub enum NotText {
 pub fn decode(bytes: Vec<u8>) -> Result<String, NotText> {
     match bytes.as_slice() {
         [0xef, 0xbb, 0xbf, rest @ ..] => String::from_utf8(rest.to_vec()).map_err(|_| NotText::Utf8),
-        // The UTF-32 mark starts with the same bytes. Nothing writes UTF-32, and it is rejected, because its first
-        // character would decode as NUL.
+        // The UTF-32LE mark starts with the same two bytes. Such a file is rejected, because its first
+        // character decodes as NUL.
         [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
         _ => String::from_utf8(bytes).map_err(|_| NotText::Utf8),
     }
 }
 
-/// Strips a leading byte order mark, which `$(cat FILE)` preserves.
+/// Strips a leading byte order mark, which text passed as `$(cat FILE)` may still have.
 pub fn without_mark(text: &str) -> &str {
     text.strip_prefix('\u{feff}').unwrap_or(text)
 }

@@ -119,8 +119,8 @@ impl JobTrace {
         self.span([b"step", step_id.as_bytes(), &[]])
     }
 
-    /// Returns the span of a job's request that received no response, after `before` earlier such requests. It differs
-    /// from the span of its step, which may be retried.
+    /// Returns the span of a model request that received no response. `before` is the number of earlier such
+    /// requests in the job. The step's span is not used, because the step may be retried.
     pub fn unanswered(self, job_id: JobId, before: u32) -> TraceParent {
         self.span([b"unanswered", job_id.as_bytes(), &before.to_le_bytes()])
     }
@@ -133,7 +133,8 @@ impl JobTrace {
     }
 }
 
-/// Returns the first `N` bytes of a hash. The standard forbids an all-zero ID, which occurs once in 2^64.
+/// Returns the first `N` bytes of the hash of `parts`. An all-zero ID, which the standard forbids, has a
+/// probability of at most 2^-64 and is not handled.
 fn hash_prefix<const N: usize>(parts: [&[u8]; 3]) -> [u8; N] {
     let digest = Digest::of_parts(parts);
     std::array::from_fn(|at| digest.as_bytes()[at])

@@ -224,8 +224,8 @@ pub(crate) async fn start(arguments: NodeArguments) -> Result<Node, UserError> {
     started
 }
 
-/// Fails if the knowledge store cannot be loaded. This recovers the error code, which is lost when an actor fails to
-/// start.
+/// Fails if the knowledge store cannot be loaded. Use it to get the error code, which is lost when the
+/// knowledge actor fails to start.
 pub async fn check_knowledge(store: &dyn KnowledgeStore) -> Result<(), UserError> {
     node_number(store).await?;
     Ok(())

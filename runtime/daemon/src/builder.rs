@@ -253,9 +253,10 @@ fn open_stores(
     })
 }
 
-/// Returns the holds that a daemon stored in the data directory, and the time the directory was last restored.
+/// Returns the holds that a daemon stored in the data directory, and the time at which the directory was last
+/// restored from a backup.
 async fn stored_holds(config: &Config, is_daemon: bool) -> Result<(Vec<Hold>, Option<Timestamp>), UserError> {
-    // A daemon loads them itself.
+    // A daemon loads its holds itself.
     if !is_daemon && let Some(control) = ControlDb::open_read_only(&config.data.dir)? {
         return Ok((
             holds::stored_holds(&control).await?,

@@ -449,7 +449,8 @@ fn read_files(files: &Files, catalog: &RuntimeCatalog) -> ParsedBundle {
 }
 
 fn check_plans(mut bundle: ParsedBundle) -> ParsedBundle {
-    // Skip this if a role or plan failed to parse, because references to it would be reported as errors too.
+    // Skip plan validation if a role or plan failed to parse, because references to it would be reported as
+    // errors too.
     if !bundle.is_partial
         && let Ok(roles) = Roles::new(Arc::new(bundle.bundle.clone()))
     {
@@ -488,7 +489,7 @@ pub(crate) fn has_program(name: &str) -> bool {
 
 /// Returns the problems that prevent the bundle's roles from executing its plans.
 fn plan_problems(roles: &Roles, lines: &BTreeMap<String, BTreeMap<String, usize>>) -> Vec<BundleDiagnostic> {
-    // Plans are validated against a placeholder job, which only sets the number of documents.
+    // Plans are validated against a placeholder job with this many documents.
     const DOCUMENTS: usize = 2;
     let Ok(spec) = serde_json::from_value::<JobSpec>(serde_json::json!({ "name": "check", "goal": "check" }))
     else {
@@ -497,7 +498,8 @@ fn plan_problems(roles: &Roles, lines: &BTreeMap<String, BTreeMap<String, usize>
     let all = &roles.bundle().plans;
     let errors = all.iter().flat_map(|(name, plan)| {
         let errors = if roles.bundle().is_part(name) {
-            // The rest is validated as part of the parent plan, which supplies the inputs.
+            // Only expand the plan of a subplan or team member. It is fully validated with its parent plan,
+            // which supplies the inputs.
             planner::expand(plan, roles.bundle()).1
         } else {
             planner::validate(plan, &spec, roles, DOCUMENTS)

@@ -65,8 +65,9 @@ impl DaemonCertificate {
 
     /// Reads `files` for a configuration reload. Nothing changes until the result is applied.
     ///
-    /// Returns `None` if the certificate has expired and the paths are unchanged, so that it does not block other
-    /// settings from reloading. Clients still see the expiry, and its warning remains.
+    /// Returns `None` if the certificate has expired and the paths are unchanged, so that an expired
+    /// certificate does not prevent other settings from reloading. Clients are still served that certificate,
+    /// and the expiry warning remains.
     pub(crate) fn read(&self, files: &TlsConfig) -> Result<Option<CertificateRenewal>, UserError> {
         match load_certificate(files, self.clock.now()) {
             Err(problem) if problem.code == &codes::CERTIFICATE_ENDED && self.state().files == *files => {

@@ -155,7 +155,7 @@ impl Config {
     fn read(path: &Path) -> Result<Self, UserError> {
         let loaded = document::load(path, &codes::CONFIG_INVALID);
         let mut config: Self = loaded.map_err(|problem| match problem.code.id {
-            // Report a syntax error under the configuration's error code, not the job file's.
+            // Report a syntax error with the error code for configuration files, not the one for job files.
             id if id == codes::SPEC_SYNTAX.id => UserError::new(&codes::CONFIG_INVALID, problem.message),
             _ => problem,
         })?;

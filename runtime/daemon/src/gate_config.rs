@@ -1,4 +1,5 @@
-//! Builds the gate that a daemon's agents pass from the configuration, and updates it on a reload.
+//! Builds the gate from the configuration, and updates it on a reload. A daemon's agents pass the gate before
+//! they start and before each call.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

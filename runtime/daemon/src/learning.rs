@@ -13,10 +13,12 @@ use anthill_knowledge::Builtin;
 use anthill_signals::base::{SHIPPED_RUNS_MAX, ShippedMeasurement};
 use serde::Deserialize;
 
-/// The measured score of each strategy for each kind of document. A test repeats the measurements and compares them.
+/// The measured score of each strategy for each kind of document. A test checks these by repeating the
+/// measurements.
 const EVIDENCE: &str = include_str!("../shipped/evidence.json");
 
-/// The weight of each measurement, in runs. A user's documents outweigh it within a job or two.
+/// The weight of each measurement, in runs. Evidence from a user's own documents outweighs it within a job or
+/// two.
 const MEASURED_RUNS: u16 = SHIPPED_RUNS_MAX;
 
 /// The score of one strategy on one kind of document.

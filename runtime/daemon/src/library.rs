@@ -132,7 +132,8 @@ impl Builder {
                 "an application cannot join a cluster: remove `cluster.store`",
             ));
         }
-        // If the directory has no daemon key, the earlier controls were this application's own, so it may remove them.
+        // Without an admin key, no daemon has used the directory. Any earlier restrictions were then this
+        // application's own, so it may drop them.
         if let Some(control) =
             policy::missing_restriction(&config).filter(|_| config.data.dir.join("admin.key").exists())
         {

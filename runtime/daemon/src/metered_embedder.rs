@@ -43,7 +43,7 @@ struct EmbeddingLedger {
     clock: Arc<dyn Clock>,
 }
 
-/// An embedder that charges for every request, even if its caller has stopped waiting.
+/// An embedder that charges every request to a tenant, even if the caller has stopped waiting.
 pub(crate) struct MeteredEmbedder {
     ledger: Arc<EmbeddingLedger>,
     requests: Mutex<JoinSet<()>>,

@@ -28,7 +28,7 @@ pub const FREE_DISK_BYTES: &str = "anthill_daemon_free_disk_bytes";
 pub const SPANS: &str = "anthill_daemon_spans_total";
 /// Attempts to deliver a webhook, by `outcome`.
 pub const WEBHOOKS: &str = "anthill_daemon_webhook_deliveries_total";
-/// Scheduled times and incoming webhooks, by `outcome`.
+/// Schedule occurrences and incoming webhooks, by `outcome`.
 pub const TRIGGERS: &str = "anthill_daemon_trigger_events_total";
 /// Messages of conversations, by `outcome`.
 pub const MESSAGES: &str = "anthill_daemon_conversation_messages_total";
@@ -40,7 +40,7 @@ pub const ROLLOUT_ENDS: &str = "anthill_daemon_ended_rollouts_total";
 pub const ROLLOUT_JOBS: &str = "anthill_daemon_rollout_jobs_total";
 /// Configuration keys whose values differ between the nodes of a cluster.
 pub const SETTINGS_DIFFERING: &str = "anthill_daemon_differing_settings";
-/// 1, with the `version` and `commit` of the program.
+/// Always 1, labelled with the program's `version` and `commit`.
 pub const BUILD_INFO: &str = "anthill_daemon_build_info";
 /// Live nodes of the cluster.
 pub const CLUSTER_NODES: &str = "anthill_daemon_cluster_nodes";
@@ -232,7 +232,7 @@ pub(crate) fn record_webhook(outcome: &'static str) {
     counter!(WEBHOOKS, "outcome" => outcome).increment(1);
 }
 
-/// Counts a message or its reply.
+/// Counts an accepted conversation message or a reply. Other events are ignored.
 pub(crate) fn record_conversation_event(event: &ConversationEvent) {
     let outcome = match event {
         ConversationEvent::Message { .. } => "accepted",
@@ -242,7 +242,7 @@ pub(crate) fn record_conversation_event(event: &ConversationEvent) {
     counter!(MESSAGES, "outcome" => outcome).increment(1);
 }
 
-/// Counts a scheduled time or an incoming webhook.
+/// Counts a schedule occurrence or an incoming webhook.
 pub(crate) fn record_trigger(outcome: &'static str) {
     counter!(TRIGGERS, "outcome" => outcome).increment(1);
 }

@@ -25,7 +25,7 @@ pub fn warning(text: &str) {
     }
 }
 
-/// Prints a status line to standard error, apart from the command's results.
+/// Prints a status line to standard error, so that it stays out of the command's results.
 pub fn notice(text: &str) {
     let line = if HAS_JSON_LOG.load(Ordering::Relaxed) {
         json!({ "level": "INFO", "message": text }).to_string()

@@ -111,7 +111,8 @@ pub fn check_bundle(bundle: &Bundle) -> Result<(), UserError> {
         })
 }
 
-/// Returns the tool names in a policy that match no tool of the bundle. Their rules never apply to it.
+/// Returns the tool names in a policy that match no tool of the bundle. Rules for these names never apply to
+/// the bundle.
 pub fn unknown_names<'a>(file: &'a PolicyFile, roles: &Roles) -> Vec<&'a str> {
     let own = roles.bundle().tools.keys().map(String::as_str);
     let known: Vec<&str> = own.chain(tool_names::DEFAULTS).collect();
@@ -121,7 +122,7 @@ pub fn unknown_names<'a>(file: &'a PolicyFile, roles: &Roles) -> Vec<&'a str> {
     file.tools().into_iter().filter(|name| !is_known(name)).collect()
 }
 
-/// Returns a warning for each of [`unknown_names`].
+/// Returns a warning for each of the `unknown_tool_names`.
 pub fn unknown_tool_warnings(file: &PolicyFile, roles: &Roles) -> Vec<folder::BundleDiagnostic> {
     let unknown = unknown_names(file, roles).into_iter();
     let warnings = unknown.map(|tool| folder::BundleDiagnostic {
@@ -133,8 +134,8 @@ pub fn unknown_tool_warnings(file: &PolicyFile, roles: &Roles) -> Vec<folder::Bu
     warnings.collect()
 }
 
-/// Writes marker files that record whether the daemon restricts calls or tenants, so that its jobs cannot be continued
-/// without those restrictions while it is stopped.
+/// Writes marker files that record whether the daemon restricts calls or tenants. While the daemon is
+/// stopped, the markers prevent another process from resuming its jobs without those restrictions.
 pub(crate) fn write_markers(config: &Config) -> Result<(), UserError> {
     for (name, _, is_set) in restrictions(config) {
         let marker = config.data.dir.join(name);

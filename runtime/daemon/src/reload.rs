@@ -238,7 +238,7 @@ impl Reloader {
         let read = reading
             .await
             .unwrap_or_else(|error| Err(UserError::new(&codes::DEFECT, error)));
-        // Applying does not await, so a caller that disconnects cannot leave this node half reconfigured.
+        // `apply` has no await point, so a caller that disconnects cannot leave this node half reconfigured.
         self.systemd.notify_reloading();
         let taken = read.and_then(|(source, loaded)| Ok((source, self.apply(&mut ruled, loaded)?)));
         self.systemd.notify_ready();

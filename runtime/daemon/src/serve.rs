@@ -213,7 +213,8 @@ impl Daemon {
         let (ends, ()) = tokio::join!(draining, recovery::wait_for_journal(&self.context, patience));
         on_drained(&ends);
         self.server.stop(REQUEST_GRACE_PERIOD).await;
-        // Remove the socket while the directory is still locked, when it cannot yet belong to the next daemon.
+        // Remove the socket while the directory is still locked, because afterwards it could be the next
+        // daemon's socket.
         drop(self.socket);
         if let Some(incarnation) = &self.incarnation {
             match incarnation.close().await {

@@ -4,8 +4,8 @@
 //! crate. Nothing is sent if no service manager started the process. Abstract sockets, which old managers used, are not
 //! supported.
 //!
-//! Startup never requests a timeout extension, because the process cannot distinguish a hang from a slow start. Startup
-//! progress is persisted, so the next start continues from there.
+//! Startup never requests a timeout extension, because the process cannot distinguish a hang from a slow
+//! start. Startup progress is persisted, so after a timeout the next start resumes it.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

@@ -1,4 +1,4 @@
-//! Writing of the output file of a table job.
+//! Writes the output file of a table job.
 
 use std::io::Write;
 
@@ -12,8 +12,8 @@ use anthill_formats::TableWriter;
 
 pub use anthill_formats::unescaped;
 
-/// Writes a job's rows with their results so far, by default in the job's format. `visit` sees each batch before it is
-/// written.
+/// Writes a job's rows with their results so far. `format` defaults to the job's format, and `visit` is
+/// called on each batch before it is written.
 pub async fn write<W: Write + Send>(
     mut file: W,
     jobs: &dyn JobReads,

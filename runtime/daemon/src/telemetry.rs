@@ -69,7 +69,8 @@ impl LogFilterHandle {
     }
 }
 
-/// Extends a log filter that names a crate by its released name to the crate that now holds the code.
+/// If a log filter names a crate that has since been renamed or split, appends a copy of the filter with the
+/// current names.
 fn with_current_crate_names(filter: &str) -> String {
     const RENAMED: [(&str, &str); 4] = [
         ("anthill_cluster", "anthill_fleet"),
@@ -87,7 +88,7 @@ fn with_current_crate_names(filter: &str) -> String {
     }
 }
 
-/// Returns the configured log filter, or else the default `default`.
+/// Returns the configured log filter, or else `default`.
 pub fn filter_of(config: &TelemetryConfig, default: &str) -> Result<EnvFilter, UserError> {
     let log = config.log.as_deref().unwrap_or(default);
     let filter = EnvFilter::try_new(with_current_crate_names(log)).map_err(|error| {

@@ -36,7 +36,6 @@ pub(super) struct SpoolReader<'a> {
 }
 
 impl ExtractionStore {
-    /// Uses `folder` for the temporary file.
     pub(super) fn new(extractor: Arc<dyn Extractor>, folder: &Path) -> Self {
         Self {
             extractor,
@@ -44,7 +43,6 @@ impl ExtractionStore {
         }
     }
 
-    /// Stores a text and its locations.
     pub(super) fn store(&self, extracted: &ExtractedText) -> io::Result<SpooledText> {
         Ok(SpooledText {
             digest: Digest::of(extracted.text.as_bytes()),
@@ -62,7 +60,6 @@ impl ExtractionStore {
         })
     }
 
-    /// Reads the locations of a text.
     pub(super) fn locations(&self, spooled: &SpooledText) -> io::Result<Vec<Location>> {
         let mut json = Vec::new();
         self.reader(spooled.locations).read_to_end(&mut json)?;

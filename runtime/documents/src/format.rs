@@ -117,7 +117,8 @@ impl InputFormat {
         std::iter::once(self).chain(otherwise)
     }
 
-    /// Whether the parser reports the construct that a segment leaves open for the next. If not, the splitter does.
+    /// Whether this format's parser reports the construct that a segment leaves open for the next segment.
+    /// Otherwise the splitter reports it.
     pub(super) const fn parser_tracks_open_construct(self) -> bool {
         !matches!(
             self,

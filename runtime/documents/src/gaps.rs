@@ -55,7 +55,7 @@ impl UnreadParts {
 pub(super) fn parse_note(line: &str) -> Option<(&str, SkipReason)> {
     let inner = line.strip_prefix('[')?.strip_suffix(".]")?;
     let (part, words) = inner.rsplit_once(" was not read: ")?;
-    // Earlier releases stored texts with this wording.
+    // Texts stored by earlier releases use this wording.
     let stored = words
         .starts_with("an old Office format")
         .then_some(SkipReason::OldFormat);

@@ -103,7 +103,8 @@ pub struct FolderSources {
     roots: InputRoots,
     limits: SourceLimits,
     extraction: Option<ExtractionStore>,
-    /// Mail files that an earlier release listed as plain text. The job's recorded offsets refer to the file.
+    /// Mail files that an earlier release listed as plain text. They are not extracted, because the job's
+    /// recorded offsets refer to the raw file.
     unextracted: Mutex<HashSet<String>>,
     scan_cache: Mutex<HashMap<String, (FileFingerprint, ScanOutcome)>>,
     /// Cached input paths, used to resolve inexact file names.
@@ -204,7 +205,7 @@ impl FolderSources {
         (*known == fingerprint).then(|| verdict.clone())
     }
 
-    /// Reads and scans a whole file. The caller must hold `whole_file`.
+    /// Reads and scans a whole file. The caller must hold `scan_lock`.
     fn scan_file(&self, path: &str, file: &File) -> Result<ScanOutcome, SourceError> {
         let failed = |error: &io::Error| source_error(path, error);
         let length = file.metadata().map_err(|error| failed(&error))?.len();

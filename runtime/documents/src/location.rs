@@ -5,8 +5,8 @@ use std::io::{self, BufRead as _, BufReader, Read};
 use anthill_contracts::job::document::SourceRange;
 use anthill_contracts::ports::extractor::{DocumentPart, Location};
 
-/// Returns a name such as `page 3`, `slides 2-3` or `Prices!B3:D3`, if the original has parts. `text` reads the text from an
-/// offset.
+/// Returns a location such as `page 3`, `slides 2-3` or `Prices!B3:D3`, if the original document has such
+/// parts. `text` returns a reader that starts at the given offset.
 pub(super) fn describe<R: Read>(
     locations: &[Location],
     range: SourceRange,

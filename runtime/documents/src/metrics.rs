@@ -1,4 +1,4 @@
-//! The metrics of this crate. They were released with the prefix of `tools`.
+//! The metrics of this crate. Their names have the prefix `anthill_tools_` for compatibility.
 
 use metrics::{Unit, counter, describe_counter};
 

@@ -248,7 +248,6 @@ struct PassageWriter {
 }
 
 impl PassageWriter {
-    /// Ends the current passage.
     fn end_block(&mut self) {
         self.end_passage(None);
     }

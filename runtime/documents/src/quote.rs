@@ -13,7 +13,8 @@ use anthill_text::quotation::{Haystack, Quotation, QuotationMatch};
 
 use super::render::{RenderedBlock, TextRange};
 
-/// A match across several passages may exceed a multiple of the quotation's length by this many bytes.
+/// A match across several passages may be at most `MATCH_LENGTH_FACTOR` times the quotation's length, plus
+/// this many bytes.
 const MATCH_SLACK_BYTES: usize = 512;
 const MATCH_LENGTH_FACTOR: usize = 4;
 
@@ -122,7 +123,6 @@ impl QuoteSearcher {
         )
     }
 
-    /// Returns the source text in a range.
     pub(super) fn source_text(&self, (start, end): TextRange) -> &str {
         &self.text[start - self.start_offset..end - self.start_offset]
     }
@@ -148,7 +148,8 @@ impl QuoteSearcher {
         (found.map(|found| self.raw_range(found)), work + more)
     }
 
-    /// Trims whitespace from a range. A character that maps to a longer source range can include some.
+    /// Trims whitespace from a source range, which may contain some if one rendered character maps to several
+    /// source characters.
     fn trim_range(&self, range: TextRange) -> TextRange {
         let words = self.source_text(range);
         let start = range.0 + words.len() - words.trim_start().len();

@@ -14,8 +14,9 @@ pub(super) const PASSAGE_BYTES_MAX: usize = 4 * 1024;
 
 pub(super) const CELL_SEPARATOR: &str = " | ";
 
-/// Each passage has a copy of the outline and the table header, so both are truncated. A heading is limited to this
-/// many bytes, and a header to a multiple of the row's size that is rarely reached if the row has all its columns.
+/// Each passage has a copy of the outline and the table header, so both are truncated. An outline heading is
+/// limited to this many bytes. A header is limited to `HEADER_BYTES_PER_ROW_BYTE` times the row's size, but
+/// at least `HEADER_BYTES_MIN`; a row with all its columns rarely reaches that limit.
 const OUTER_HEADING_BYTES_MAX: usize = 150;
 const HEADER_BYTES_MIN: usize = 512;
 const HEADER_BYTES_PER_ROW_BYTE: usize = 32;

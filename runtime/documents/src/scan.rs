@@ -74,7 +74,7 @@ impl DocumentScan {
             bytes: self.bytes,
             encoding: self.encoding,
             kind: self.format.document_kind(),
-            // Do not create chunks without text, so that no reader receives one.
+            // Omit chunks without text, so that no reader is given an empty chunk.
             cuts: self
                 .segments
                 .iter()

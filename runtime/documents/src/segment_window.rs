@@ -1,7 +1,7 @@
 //! A sliding window over consecutive segments, searched as one text so that a quotation can cross a segment boundary.
 //!
-//! Whole documents are not joined, because they can be of any length. The window retains little more of the earlier
-//! segments than the longest possible match.
+//! Whole documents are not joined, because they can be of any length. From earlier segments, the window
+//! retains only slightly more text than the longest possible match.
 
 use anthill_contracts::job::document::SourceRange;
 use anthill_contracts::ports::sources::PLACE_BYTES_MAX;

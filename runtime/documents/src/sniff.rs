@@ -14,7 +14,7 @@ use super::decode::byte_order_mark;
 /// Number of leading bytes that are checked for the signature of a binary format.
 pub(super) const HEAD_BYTES: usize = 8 * 1024;
 
-/// Minimum number of symbols inside words that rules out coincidence.
+/// Minimum number of symbols inside words that counts as evidence against Windows-1252.
 const SYMBOLS_IN_WORDS_MIN: usize = 2;
 
 /// Number of leading bytes that are searched for an encoding declaration.
@@ -198,8 +198,8 @@ fn decodes_cleanly(bytes: &[u8], encoding: Encoding) -> bool {
         .is_some_and(|text| !text.contains(|letter: char| matches!(letter, '\u{80}'..='\u{9f}' | '\u{fffd}')))
 }
 
-/// Whether the bytes are probably damaged UTF-8: they contain multi-byte characters, and at least as many as invalid
-/// sequences.
+/// Whether the bytes are probably damaged UTF-8: they contain valid multi-byte characters, and no more
+/// invalid sequences than such characters.
 fn is_damaged_utf8(bytes: &[u8]) -> bool {
     let mut letters = 0_usize;
     let mut strays = 0_usize;

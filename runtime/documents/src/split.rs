@@ -85,7 +85,7 @@ struct Splitter<'a> {
     start: usize,
     block: Option<usize>,
     line: Option<usize>,
-    /// The start of the open table row, unless the segment starts there or later.
+    /// The start of the open table row, if it is after the start of the current segment.
     row: Option<usize>,
     /// End of the last opaque range. Word boundaries are only searched for after it.
     opaque_end: usize,
@@ -305,7 +305,7 @@ fn mark_json_values(text: &str, cutter: &mut Splitter<'_>) {
 fn markdown_segments(text: &str, mut cutter: Splitter<'_>) -> Vec<SegmentBounds> {
     let mut after_blank = false;
     let mut fence: Option<(usize, &str)> = None;
-    // A marker can be as long as a line, so all segments of a code block share one copy.
+    // A fence marker can be arbitrarily long, so all segments of a code block share one copy.
     let mut listings: Vec<(TextRange, Arc<str>)> = Vec::new();
     for (at, line) in lines::with_offsets(text) {
         let is_closing = fence.is_some_and(|(_, marker)| markdown::closes_fence(line, marker));

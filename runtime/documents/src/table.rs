@@ -250,7 +250,8 @@ fn find_header(
             .get(range.start)
             .zip(rows.get(range.end - 1))
             .ok_or_else(|| invalid("it has no rows"))?;
-        // An upper cell is repeated in the heading of each column below it, so limit its size.
+        // A cell of the upper header row is repeated in the heading of each column that it spans, so limit
+        // its size.
         if range.len() > 1 && upper.iter().any(|cell| cell.len() > GROUP_BYTES_MAX) {
             return Err(invalid(format!(
                 "a cell of its header exceeds {GROUP_BYTES_MAX} bytes: shorten it, or set `--header N`"
@@ -277,7 +278,8 @@ fn find_header(
     let looks = |row: usize, like: fn(&[String], &[String]) -> bool| {
         rows.get(row + 1).is_none_or(|data| like(&rows[row], data))
     };
-    // Far below the guess, a data cell could match by chance, and the rows above it would be lost.
+    // Try rows below the guessed header only if they look like a header. Otherwise a data cell could match a
+    // column name by chance, and the rows above it would be lost.
     let others = (0..rows.len().saturating_sub(1))
         .filter(|row| *row <= guess.end || looks(*row, header::has_label_above_value));
     let (mut found, range) = at(guess.clone()).or_else(|error| {

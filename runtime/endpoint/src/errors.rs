@@ -25,7 +25,7 @@ impl From<UserError> for CallError {
             _ if is(&[&codes::LEASE_ENDED, &codes::SUBMISSION_DIFFERS]) => 409,
             _ if is(&[&codes::FILE_TOO_LARGE]) => 413,
             _ if is(&[&codes::TENANT_LIMIT]) => 429,
-            // The client can do nothing about the daemon's own key or account.
+            // Report 502, because the client cannot fix the daemon's own key or account.
             _ if is(&[&codes::KEY_MISSING, &codes::KEY_REFUSED, &codes::ACCOUNT_REFUSED]) => 502,
             _ if is(&[&codes::MODEL_UNAVAILABLE, &codes::MODEL_MALFORMED]) => 502,
             2 | 5 | 6 => 400,

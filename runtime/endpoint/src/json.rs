@@ -26,7 +26,6 @@ macro_rules! object {
 }
 pub(crate) use object;
 
-/// Serializes a value.
 pub fn raw(value: &(impl Serialize + ?Sized)) -> Raw {
     serde_json::value::to_raw_value(value).unwrap_or_default()
 }

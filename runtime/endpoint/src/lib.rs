@@ -48,7 +48,7 @@ pub const PATHS: [(&str, ModelApi); 5] = [
     ("/v1/embeddings", ModelApi::Embeddings),
 ];
 
-/// Maximum idle time of a stream. Proxies close a response that is idle for 60 s.
+/// Maximum idle time of a stream before a keep-alive is sent. Proxies close a response that is idle for 60 s.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// Returns the API that is served at a path.
@@ -118,8 +118,9 @@ async fn next_update(live: &LiveEvents, reply: &mut PendingReply) -> StreamUpdat
 }
 
 impl Responder {
-    /// Returns the response, and the names of the hints that were not sent to the provider. A stream starts only with
-    /// its first output or keep-alive, so an earlier error gets its own HTTP status.
+    /// Returns the response, and the names of the hints that were not sent to the provider. A stream's
+    /// headers are sent only with its first output or keep-alive, so an earlier error can still set the HTTP
+    /// status.
     pub async fn respond(self, mut reply: PendingReply, live: Arc<LiveEvents>) -> (Response, Vec<String>) {
         let streams = self.0.delivery.streams;
         let first = if streams {
@@ -172,8 +173,8 @@ impl Responder {
         }
     }
 
-    /// Returns the events that end a stream. If none was relayed, as on replay, they are generated from the complete
-    /// response.
+    /// Returns the events that end a stream. If no event was relayed from the provider, as on replay, they
+    /// are generated from the complete response.
     fn final_events(
         &self,
         reply: Result<AskReply, UserError>,

@@ -19,8 +19,8 @@ struct EventBuffer {
     ignored: Vec<String>,
     /// The number of events that were passed to the client.
     sent: usize,
-    /// Whether the request was resent after the client had received events, so that further events would not continue
-    /// the stream.
+    /// Whether the request was resent after the client had received events. The new response's events cannot
+    /// continue that stream.
     is_broken: bool,
 }
 

@@ -151,7 +151,7 @@ pub enum StreamStage {
     Usage,
     /// Marks the response as complete.
     End,
-    /// The complete response instead of an event.
+    /// The data is the complete response and not an event.
     Whole,
 }
 

@@ -1,7 +1,8 @@
-//! Translates a request into another protocol, through an intermediate form that has what the protocols have in common.
+//! Translates a request into another protocol, through an intermediate form with the features that the
+//! protocols share.
 //!
-//! A field with an equivalent keeps its value as written. A hint without one is dropped and reported, and anything else
-//! is rejected.
+//! A field that has an equivalent in the target protocol keeps its value as written. A hint that has none is
+//! dropped and reported, and any other field that has none is rejected.
 
 use std::collections::BTreeSet;
 
@@ -342,7 +343,8 @@ pub(crate) fn split_data_url(url: &str) -> Option<(&str, &str)> {
 }
 
 impl ToolUse {
-    /// Returns arguments as the JSON object that Messages requires, even if the model did not write one.
+    /// Returns the arguments as the JSON object that the Messages API requires, even if the model did not
+    /// write an object.
     pub(crate) fn input_of(arguments: &str) -> Raw {
         match serde_json::from_str::<Raw>(arguments) {
             Ok(input) if input.get().starts_with('{') => input,

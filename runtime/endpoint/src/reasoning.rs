@@ -38,7 +38,8 @@ pub fn turns_with_calls(request: &RawRequest) -> impl Iterator<Item = (usize, To
 /// Computes the keys of one request's turns.
 pub struct ReasoningKeys<'a> {
     request: &'a RawRequest,
-    /// For each position, the hash of the conversation up to the last input before it.
+    /// For each position, the hash of the conversation up to the last item before it that is not model
+    /// output.
     prefixes: Option<Vec<Digest>>,
 }
 

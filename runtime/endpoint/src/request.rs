@@ -36,7 +36,8 @@ pub(crate) const fn conversation_field(api: ModelApi) -> &'static str {
 pub(crate) fn read(api: ModelApi, body: &[u8], now: Timestamp) -> ParseResult<ClientCall> {
     let mut fields: Object = serde_json::from_slice(body)
         .map_err(|error| format!("invalid request body: expected a JSON object: {error}"))?;
-    // The checks cannot parse a name or URL with a lone surrogate, but a provider might.
+    // Reject lone surrogates, because anthill's checks cannot parse a name or URL that contains one, but a
+    // provider might accept it.
     if has_lone_surrogate(body) {
         return Err(
             "invalid request body: it has half of a surrogate pair, such as `\\ud800`; send whole characters"
@@ -157,7 +158,6 @@ pub(crate) fn body(request: &RawRequest) -> ParseResult<Object> {
     Ok(body)
 }
 
-/// Returns the text of a message.
 pub(crate) fn text_of(item: &Object) -> String {
     let parts = item.list("content");
     let texts = parts

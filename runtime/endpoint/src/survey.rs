@@ -5,8 +5,8 @@ use anthill_contracts::ports::tool::json_bytes;
 
 use crate::json::{Object, Raw, is_empty};
 
-/// Fields that raise the price, run something at the provider, choose another model, or lift the output limit. Those from
-/// `plugins` on belong to gateways and self-hosted servers.
+/// Fields that raise the price, run something at the provider, choose another model, or lift the output
+/// limit. `plugins` and the fields after it belong to gateways and self-hosted servers.
 const GUARDED_FIELDS: [&str; 25] = [
     "audio",
     "background",
@@ -73,7 +73,8 @@ pub(crate) fn is_default(name: &str, json: &str) -> bool {
     }
 }
 
-/// Measures a request whose references are resolved, and lists the features that an operator has to allow.
+/// Records in `request.resolved` the size of a request and its features that an operator has to allow.
+/// References must already be resolved.
 pub fn survey(request: &mut RawRequest) {
     let mut found = ResolvedRequestData::default();
     let fields = Object::parse(&request.fields);

@@ -17,7 +17,8 @@ use crate::references::parse_arguments;
 use crate::request::body;
 use crate::survey::is_default;
 
-/// Converts a request to a `AskRequest`, and also returns the name of a feature that was lost in the conversion, if any.
+/// Converts a request to an `AskRequest`, and also returns the name of a feature that was lost in the
+/// conversion, if any.
 pub fn to_ask_request(request: &RawRequest) -> ParseResult<(AskRequest, Option<String>)> {
     if request.api == ModelApi::Embeddings {
         return Err("this model has no embeddings".to_owned());

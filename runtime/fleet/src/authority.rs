@@ -49,7 +49,7 @@ const LIFETIME_MS: u64 = 30 * 24 * HOUR_MS;
 /// A certificate is renewed when less than this time remains.
 pub(crate) const RENEWAL_MS: u64 = LIFETIME_MS / 3;
 
-/// Certificates are backdated by this much, to tolerate clocks that run slightly late.
+/// Certificates are backdated by this much, to tolerate clocks that are slightly behind.
 const BACKDATE_MS: u64 = HOUR_MS;
 
 /// The contents of a node's certificate.

@@ -378,7 +378,8 @@ impl Credentials {
         let renewed = self.lock().and_then(|_lock| {
             let folder = &self.0.folder;
             let kept = load_certificate(folder, NODE_CERTIFICATE).ok().flatten();
-            // If the node has rejoined in the meantime, that certificate supersedes both the old and the renewed one.
+            // If the node has rejoined in the meantime, the certificate on disk supersedes both the old and
+            // the renewed one.
             if kept.is_none_or(|kept| kept == own.certificate) {
                 folder.write(NODE_CERTIFICATE, certificate_to_pem(certificate).as_bytes())?;
             }
@@ -451,7 +452,7 @@ impl Signatures for Credentials {
     }
 
     fn is_signed(&self, by: (u64, Timestamp), bytes: &[u8], signature: &[u8; 64]) -> bool {
-        // A node that has replaced a lost key has more than one.
+        // A node that has replaced a lost key has several keys.
         let keys: BTreeSet<[u8; 32]> = {
             let records = self.records();
             records.certificates_in_force(by).map(|one| one.key).collect()

@@ -33,7 +33,7 @@ pub(crate) const NODE_KEY: &str = "node.key";
 /// An empty file that marks the folder of a cluster's node.
 pub(crate) const CLUSTER: &str = "cluster";
 
-/// The listen address that was given to a command.
+/// The file that holds the listen address given to a CLI command.
 const LISTEN: &str = "listen";
 const LOCK: &str = "lock";
 const REVISION: &str = "revision";
@@ -85,9 +85,10 @@ impl FleetDir {
         }
     }
 
-    /// Reads a file that no other user may read.
+    /// Reads a private key file. Fails if other users can access it.
     ///
-    /// Kubernetes gives a pod's `fsGroup` access to every file of a volume at each mount, so access for the group alone is removed.
+    /// Kubernetes gives a pod's `fsGroup` access to every file of a volume at each mount. If only the group
+    /// has access, that access is therefore removed instead of failing.
     pub(crate) fn read_key(&self, name: &str) -> Result<Option<String>, UserError> {
         let Some(bytes) = self.read(name)? else {
             return Ok(None);
@@ -146,7 +147,6 @@ impl FleetDir {
         self.write(REVISION, &random_bytes::<16>())
     }
 
-    /// Builds the error for an invalid file.
     pub(crate) fn invalid_file_error(&self, name: &str, what: impl std::fmt::Display) -> UserError {
         let path = self.path(name);
         UserError::new(&codes::FLEET_INVALID, format!("`{}`: {what}", path.display()))
@@ -249,8 +249,8 @@ fn chown_to_parent_owner(made: &File, path: &Path) -> io::Result<()> {
     if own.st_uid != 0 || above.uid() == 0 {
         return Ok(());
     }
-    // That user could have redirected the path while the file was created, so check that the file really is in their
-    // directory.
+    // The directory's owner could have redirected the path while the file was created, so check that the file
+    // really is in that directory.
     let there = statat(
         &folder,
         path.file_name().unwrap_or_default(),

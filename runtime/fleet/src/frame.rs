@@ -17,7 +17,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use crate::{FleetMember, LinkClass, Revocation};
 
-/// Maximum body size on a control link. It fits a hello with 64 members and 50,000 tenants of the sender.
+/// Maximum body size on a control link. It fits a hello that lists 64 members and 50,000 of the sender's
+/// tenants.
 pub(crate) const CONTROL_BYTES_MAX: usize = 1024 * 1024;
 
 /// Maximum body size on a facts link, as the `Transport` port specifies.

@@ -180,7 +180,8 @@ fn admit(
     let tokens = credentials.tokens();
     let holder = (claim.node, claim.key);
     let (id, secret) = &claim.token;
-    // Anyone can get this far. Require a token before locking the directory and reading all records.
+    // The request is unauthenticated so far, so require a token before locking the directory and reading all
+    // records.
     tokens.validate(id, secret, holder, now)?;
     credentials.update_records(|records| {
         let token = tokens.validate(id, secret, holder, now)?;
@@ -399,7 +400,8 @@ async fn submit_claim(
     }
     let keeper = authority.verify_certificate(&shown[0]).map_err(error_to_string)?;
     response.members.retain(|member| member.card.node != keeper.node);
-    // The address that it advertises may be unreachable from here, whereas this one has just worked.
+    // Record the address just dialled, because the one that the authority node advertises may be unreachable
+    // from here.
     response.members.push(FleetMember {
         card: PeerCard {
             node: keeper.node,

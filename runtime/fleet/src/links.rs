@@ -33,8 +33,8 @@ use crate::membership::{
 use crate::tls::{JOIN_PROTOCOL, describe_connection_error, server_name};
 use crate::{CertificateInfo, Credentials, FleetMember, LinkClass, metrics};
 
-/// Maximum number of concurrent handshakes. Beyond it the oldest is aborted, or silent connections could lock the fleet
-/// out.
+/// Maximum number of concurrent handshakes. Beyond it the oldest is aborted, so that silent connections
+/// cannot lock other nodes out.
 const HANDSHAKES_MAX: usize = 256;
 
 /// Maximum number of outstanding requests to one node.
@@ -46,7 +46,7 @@ const HANDLERS_MAX: usize = 32;
 /// Maximum time spent handling another node's request, however long that node is willing to wait.
 const HANDLER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Maximum time to establish TLS and identify the peer. Other attempts do not wait for it.
+/// Maximum time to establish TLS and identify the peer. A pending handshake does not delay other attempts.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Delay after a failed `accept`. Without it, an error such as running out of file descriptors would cause a busy loop.
@@ -820,7 +820,7 @@ impl FrameDispatcher {
         }
         let tenant = match &question {
             PeerQuestion::Receipt(call) => call.tenant.as_ref().map(FactOrigin::tenant_number),
-            // The response counts the runs of all tenants.
+            // The response counts the runs of all tenants, so a node limited to some tenants may not ask.
             PeerQuestion::Exposed { .. } => None,
         };
         let allowed = self.shared.credentials.tenants_of((self.node, FROM_NOW_ON));

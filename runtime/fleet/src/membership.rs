@@ -33,8 +33,8 @@ const TEXT_BYTES_MAX: usize = 255;
 /// A link is pinged after being idle for this long.
 const PING_AFTER: Duration = Duration::from_secs(1);
 
-/// Minimum time between two pings from one end. It leaves the next ping to the other end, so that both measure the
-/// round-trip time.
+/// Minimum time between two pings from the same end of a link. It exceeds `PING_AFTER`, so that the other end
+/// sends the next ping and both measure the round-trip time.
 const PING_INTERVAL: Duration = Duration::from_millis(1250);
 
 /// A link is dead after this time without a frame.
@@ -47,12 +47,13 @@ const STALLED_AFTER: Duration = Duration::from_secs(1);
 /// second.
 const DIAL_INTERVAL_MS: u64 = 400;
 
-/// Minimum time between two forwarded updates about the same node. A node's address changes only on a restart; one that
-/// sent more updates would make every node write to every other.
+/// Minimum time between two forwarded updates about the same node. A node's address changes only on a
+/// restart, and without this limit a node that sent frequent updates would make every node write to every
+/// other.
 const FORWARD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Minimum increase of a node's start time over its previous process's saved one, because that process may have sent
-/// newer descriptions since saving.
+/// A node's start time exceeds the one that its previous process saved by at least this much, because that
+/// process may have sent newer descriptions after saving.
 const RESTART_MARGIN_MS: u64 = 1000;
 
 /// Close reason: either end of the link was revoked.
@@ -214,7 +215,7 @@ impl Membership {
         let mut me = arguments.me;
         let members = arguments.members;
         if let Some(before) = members.iter().find(|one| one.card.node == me.card.node) {
-            // The clock may have gone back since.
+            // The clock may have been set back since the previous process started.
             me.started = me.started.max(before.started.saturating_add(RESTART_MARGIN_MS));
         }
         me.sign(&*arguments.certificates);
@@ -236,7 +237,7 @@ impl Membership {
         };
         for member in members {
             if member.card.node != machine.local_node() {
-                // Its certificate may come from a previous authority of the fleet.
+                // Ignore errors: the member's certificate may come from a previous authority of the fleet.
                 let _ = machine.merge_member(member, None, now);
             }
         }
@@ -331,7 +332,8 @@ impl Membership {
         } else if self.links_where(|link| link.node == node).len() >= LINKS_PER_PEER_MAX {
             Some("the node has too many links")
         } else if self.link_to(node, class).is_some() && self.peers.values().any(is_for_other) {
-            // Otherwise each attempt to reach the other node would replace a working link.
+            // The dialled address is recorded for another peer. Accepting would let each attempt to reach
+            // that peer replace a working link.
             Some(OTHER_NODE)
         } else {
             None
@@ -382,8 +384,8 @@ impl Membership {
         let Some(link) = self.links.get_mut(&id) else {
             return false;
         };
-        // Activity does not extend the timeout until the link is confirmed, which on a control link takes the peer's
-        // card.
+        // Activity extends the timeout only after the link is confirmed. A control link is confirmed when the
+        // peer's card arrives.
         if link.is_confirmed {
             link.received_at = now;
         }
@@ -440,7 +442,7 @@ impl Membership {
         self.take_actions()
     }
 
-    /// Returns whether a node is not, or no longer, a live node of this node's cluster.
+    /// Returns whether this node is in a cluster whose live nodes do not include `node`.
     pub fn has_departed(&self, node: u64) -> bool {
         self.live.as_ref().is_some_and(|live| !live.contains(&node))
     }
@@ -556,7 +558,7 @@ impl Membership {
             .or_else(|| (self.certificate_expiry <= wall).then_some(expired))
     }
 
-    /// Returns the problem, if any, that makes this node itself the cause of its missing links.
+    /// Returns the problem on this node, if any, that explains its missing links.
     fn local_problem(&self) -> Option<&'static str> {
         if self.is_copied {
             return Some(COPIED);
@@ -687,7 +689,8 @@ impl Membership {
                 continue;
             }
             if node != by && self.has_departed(node) {
-                // The node may instead be too new to be in the live set, while its facts are already being relayed.
+                // Learn its key anyway: the node may just be too new to be in the live set, while its facts
+                // are already being relayed.
                 self.certificates.learn(&member.certificate)?;
                 continue;
             }
@@ -765,7 +768,7 @@ impl Membership {
             peer.member.address != member.address && now >= peer.forwarded_at + FORWARD_INTERVAL
         });
         self.is_dirty |= known.is_none_or(|peer| peer.member != member);
-        // Only now is the node's newest certificate known.
+        // Restrict the card last, because this needs the node's newest certificate, which was verified above.
         let card = is_own.then(|| self.restrict_card(card));
         let dial_at = self.first_dial_time(now);
         let peer = self.peers.entry(node).or_insert_with(|| PeerState {
@@ -976,8 +979,8 @@ impl Membership {
         self.first_dial_time(now) + Duration::from_millis(DIAL_INTERVAL_MS)
     }
 
-    /// Dials the link to a node that is missing. The facts link is dialled by the same end and at the same address as
-    /// the control link.
+    /// Dials whichever link to a node is missing. The facts link is dialled by the same end and at the same
+    /// address as the control link.
     fn dial(&mut self, node: u64, now: Duration) {
         let later = self.redial_time(now);
         let Some(peer) = self.peers.get_mut(&node) else {

@@ -65,8 +65,8 @@ impl FleetMember {
     /// Maximum number of former certificates relayed per node.
     pub(crate) const FORMER_MAX: usize = 4;
 
-    /// Verifies the `offered` certificates with `learn`, and adds the node's own to `former` unless they duplicate a
-    /// known grant. Returns whether any was added.
+    /// Verifies the `offered` certificates with `learn`, and adds those issued to this member to `former`,
+    /// unless they duplicate a known grant. Returns whether any was added.
     pub(crate) fn add_former_certificates(
         &mut self,
         mut offered: Vec<ByteBuf>,
@@ -157,8 +157,8 @@ impl FleetRecords {
         of_node.filter(move |one| self.successors(one).all(|later| later.issued_at() > at))
     }
 
-    /// Returns the certificates that supersede `shown`: newer ones of the same node for other tenants, or for another
-    /// key because the old one was lost and may be compromised.
+    /// Returns the certificates that supersede `shown`: newer ones of the same node with other tenants or
+    /// groups, or with another key because the old one was lost and may be compromised.
     fn successors(&self, shown: &CertificateInfo) -> impl Iterator<Item = &CertificateInfo> {
         let others = self.enrolled.iter().filter(move |one| one.node == shown.node);
         others.filter(move |one| one.begins > shown.begins && !one.has_same_grant(shown))

@@ -217,7 +217,7 @@ impl Roster {
         encode(AUTHORITY, self.version, &row)
     }
 
-    /// Returns the certificates of all nodes, and their revocations as the current authority signs them.
+    /// Returns the certificates of all nodes, and their revocations signed by the current authority.
     fn records(&self) -> FleetRecords {
         let mut records = FleetRecords::default();
         for (node, (_, row)) in &self.nodes {

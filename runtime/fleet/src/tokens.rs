@@ -142,7 +142,7 @@ impl JoinTokenStore<'_> {
         Ok(kept)
     }
 
-    /// Durably restricts a token to `holder`.
+    /// Durably binds a token to `holder`, so that no other node can use it.
     pub(crate) fn consume(
         &self,
         id: &str,
@@ -170,7 +170,6 @@ impl JoinTokenStore<'_> {
     }
 }
 
-/// Builds the error for a rejected join.
 pub(crate) fn join_error(reason: impl std::fmt::Display) -> UserError {
     UserError::new(&codes::JOIN_REFUSED, reason)
 }

@@ -202,7 +202,8 @@ fn lower_limit(resource: Resource, value: u64) -> io::Result<()> {
         current
     };
     match setrlimit(resource, Rlimit { current, maximum }) {
-        // macOS rejects a data limit below the address space that is already mapped.
+        // Ignore the error, because macOS rejects a data limit below the address space that is already
+        // mapped.
         Err(rustix::io::Errno::INVAL) if cfg!(target_os = "macos") => Ok(()),
         outcome => Ok(outcome?),
     }

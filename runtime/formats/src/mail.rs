@@ -147,7 +147,7 @@ impl MailReader<'_> {
             return write_text(part, "", &bytes, text);
         }
         if name.is_none() && !is_attachment && part.content_location().is_some() {
-            // A resource of a saved web page.
+            // Skip the resources of a saved web page.
             return Ok(());
         }
         let name = name.unwrap_or_else(|| "attachment".to_owned());

@@ -1,4 +1,5 @@
-//! Writes a table as CSV, TSV, XLSX or JSON Lines. Text stays text in a spreadsheet.
+//! Writes a table as CSV, TSV, XLSX or JSON Lines. Text cells are written so that a spreadsheet treats them
+//! as text.
 
 use std::error::Error;
 
@@ -26,7 +27,7 @@ enum TableFile {
 }
 
 impl TableWriter {
-    /// Starts a file with these columns, in the dialect of the file that had `header`.
+    /// Starts a file with the columns `names`, in the same dialect as the input file that `header` describes.
     pub fn new(format: TableFormat, header: &TableHeader, names: Vec<String>) -> Result<Self, UserError> {
         let file = match format {
             TableFormat::Csv => TableFile::Separated(header.separator.unwrap_or(b',')),
@@ -34,7 +35,7 @@ impl TableWriter {
             TableFormat::Jsonl => TableFile::Lines,
             TableFormat::Xlsx => {
                 let mut workbook = Workbook::new();
-                // This mode needs a temporary file.
+                // Constant-memory mode needs a temporary file, so fall back to an in-memory sheet.
                 if workbook.add_worksheet_with_constant_memory().is_err() {
                     workbook.add_worksheet();
                 }

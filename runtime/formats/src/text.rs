@@ -184,7 +184,8 @@ pub(crate) fn one_line(text: &str) -> String {
     line
 }
 
-/// Returns a superscript with raised digits, so that an exponent or a footnote mark does not join the number before it.
+/// Converts the digits of a superscript to their superscript forms, so that an exponent or a footnote mark
+/// does not merge with the number before it.
 pub(crate) fn raised(text: &str) -> String {
     if text.contains(char::is_alphabetic) {
         return text.to_owned();

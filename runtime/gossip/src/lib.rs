@@ -54,19 +54,19 @@ pub use self::signing::{GossipRejection, sign};
 /// Maximum size of a received message. Larger messages are rejected unread.
 pub const MESSAGE_BYTES_MAX: usize = 256 * 1024;
 
-/// Maximum difference between two sequence numbers for which the short form is used. Its single byte allows 127; this
-/// leaves a margin.
+/// Maximum difference between two nodes' sequence numbers for a stream at which the short form is used. Its
+/// single byte allows 127; this leaves a margin.
 const SHORT_FORM_GAP: u64 = 100;
 
 /// Maximum number of partially replicated streams to track. Without a limit, a peer could invent any number of them.
 const PARTIAL_STREAMS_MAX: usize = 4096;
 
-/// Peers per tenant that a node compares hashes with after they join: the next ones that serve the tenant, in a ring
-/// ordered by node number.
+/// Number of neighbours per tenant with which a node compares hashes after they join. Neighbours are the next
+/// peers that serve the tenant, in a ring ordered by node number.
 const NEIGHBOURS: usize = 4;
 
-/// Maximum lead of a stream's sequence number over the local clock, in milliseconds; see [`seq_at_start`]. A node
-/// whose clock is a year behind cannot establish links anyway.
+/// Maximum time by which a stream's sequence number may be ahead of the local clock, in milliseconds; see
+/// [`seq_at_start`]. A node whose clock is a year behind cannot establish links anyway.
 const SEQ_AHEAD_MS_MAX: u64 = 366 * 24 * 60 * 60 * 1000;
 
 /// Settings of the [`Gossip`] state machine.
@@ -352,7 +352,7 @@ impl Gossip {
         output
     }
 
-    /// Sends a peer those new facts that it may receive, up to the size limit.
+    /// Sends a peer the new facts that it may receive, up to the size limit.
     fn push(
         &mut self,
         replica: &Replica,
@@ -508,8 +508,9 @@ impl Gossip {
                 self.replies_this_round += 1;
                 let was_unread = self.push_missing(replica, &peer, &mine, theirs, &mut output);
                 let news: usize = output.new_facts.iter().map(encoded_bytes).sum();
-                // Pull again at once: a full reply was truncated, and a peer that could not decode our versions sent
-                // nothing. With one pull per round, a joining node would take minutes to catch up.
+                // Pull again at once if the reply was large, and so probably truncated, or if the peer could
+                // not decode our versions and sent nothing. With one pull per round, a joining node would
+                // take minutes to catch up.
                 if was_unread || news >= self.config.message_bytes / 2 {
                     self.pull(replica, from, &mut output);
                 }
@@ -583,9 +584,9 @@ impl Gossip {
         self.sample_peers(1).pop()
     }
 
-    /// Takes the next unchecked neighbour. All nodes that serve a tenant hold the same facts for it, so a few are
-    /// enough to find what one has lost. If all of them checked, a restarted node would have to build a tree for each
-    /// at once.
+    /// Takes the next unchecked neighbour. All nodes that serve a tenant hold the same facts for it, so a few
+    /// neighbours are enough to find the facts that a node has lost. If every peer compared hashes, a
+    /// restarted node would have to build a tree for each of them at once.
     fn next_unchecked(&mut self) -> Option<u64> {
         let me = &self.config.me;
         let peers = &self.peers;
@@ -791,7 +792,8 @@ impl Gossip {
         };
         let mut facts = std::mem::take(&mut checked.facts);
         let sent = facts.len();
-        // Unlike unproven facts, these are not requested again, because older versions relay such tombstones.
+        // Unlike unproven facts, unauthorized tombstones are not requested again, because older versions
+        // relay them.
         facts.retain(|fact| {
             self.config.me.audience().may_accept(fact) && self.may_revoke(exchange.replica(), fact)
         });

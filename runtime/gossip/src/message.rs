@@ -338,7 +338,6 @@ fn read_short(body: &[u8], mine: &VersionVector) -> Option<VersionVector> {
     (hash_versions(&versions) == *hash).then_some(versions)
 }
 
-/// Hashes a version vector.
 pub(super) fn hash_versions(versions: &VersionVector) -> [u8; 8] {
     let mut hasher = blake3::Hasher::new();
     for (stream, count) in versions {

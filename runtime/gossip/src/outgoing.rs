@@ -1,10 +1,10 @@
-//! A durability barrier for outgoing messages: nothing leaves a node that a crash could still lose.
+//! A durability barrier for outgoing messages: a node sends no fact that it could still lose in a crash.
 //!
-//! A message may contain anything that its node holds. If it were sent at once, it could publish evidence that a crash
-//! then loses: the other nodes would return it, and its run would be concluded again and counted twice. So messages
-//! wait while this node has facts that are not yet durable. Other nodes' facts are already durable at their origin.
-//! Omitting such facts from messages would not work: if one has replaced a durable fact, its stream would have a gap
-//! that no version reveals.
+//! A message may contain any fact that its node holds. If it were sent at once, it could publish evidence
+//! that a crash then loses: the other nodes would send that evidence back, and its run would be concluded
+//! again and counted twice. So messages wait while this node has local facts that are not yet durable. Other
+//! nodes' facts are already durable at their origin. Omitting the non-durable facts from messages would not
+//! work: if one has replaced a durable fact, its stream would have a gap that no version reveals.
 
 use std::mem;
 

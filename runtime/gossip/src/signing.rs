@@ -12,9 +12,10 @@
 //! A signal's id is not private to its tenant, because every node learns which signals are similar. So a node that is
 //! limited to some tenants may revoke a signal only if one of those tenants authored it and no other tenant shares it.
 //!
-//! A replaced key has signed old facts that still arrive through relays, but it may be compromised. Its signatures are
-//! therefore valid only for facts written before the replacement, judging by the fact's own time and stamp. The facts
-//! that its node writes with the new key supersede a backdated one.
+//! A replaced key has signed old facts that still arrive through relays, but it may be compromised. Its
+//! signatures are therefore valid only for facts written before the replacement, judging by the fact's own
+//! time and stamp. A fact that is backdated to pass this check is superseded by the facts that the node
+//! writes with its new key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -303,7 +304,7 @@ impl Signer {
         }
         match accused_origin(fact) {
             Some(origin) if !self.proves_equivocation(origin, more) => Err(GossipRejection::Unproven),
-            // Meaningless trailing bytes would be stored and relayed with the fact.
+            // Reject trailing bytes, which would otherwise be stored and relayed with the fact.
             None if !more.is_empty() => Err(GossipRejection::Forged),
             _ => Ok(signed),
         }
@@ -417,10 +418,11 @@ fn hash_fact(fact: &Fact) -> [u8; 32] {
     *hasher.finalize().as_bytes()
 }
 
-/// For each peer, how far it has sent streams that it could not fully prove.
+/// For each peer, the highest sequence number that it has sent in each stream with facts that it could not
+/// prove.
 ///
-/// That part is not requested from the same peer again, or it would be resent in every round. It is requested from
-/// other peers, and a hash comparison finds whatever becomes provable later.
+/// Facts up to that number are not requested from the same peer again, or they would be resent in every
+/// round. They are requested from other peers, and a hash comparison finds any that become provable later.
 #[derive(Debug, Clone, Default)]
 pub(super) struct UnprovenStreams(BTreeMap<u64, VersionVector>);
 
@@ -430,8 +432,8 @@ impl UnprovenStreams {
         self.0.get(&peer).into_iter().flatten()
     }
 
-    /// Records a span from a peer that was sent the versions `mine`. The peer's own streams are exempt and are
-    /// requested again, because its key may just not have arrived yet.
+    /// Records a span that a peer sent in reply to the versions `mine`. The peer's own streams are exempt and
+    /// are requested again, because its key may just not have arrived yet.
     pub(super) fn record(
         &mut self,
         peer: u64,

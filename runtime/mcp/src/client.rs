@@ -82,8 +82,8 @@ struct PooledConnection {
     session: Option<McpSession>,
     /// The job's epoch at the latest call.
     epoch: Option<u64>,
-    /// Identifies the agent of the latest call. No agent outlives an epoch, so its further calls need not read the
-    /// epoch again.
+    /// The agent that made the latest call. No agent outlives an epoch, so further calls by the same agent
+    /// need not read the epoch again.
     agent: Weak<TaskProperties>,
     used_at: Duration,
     /// The number of consecutive calls that failed because their session had ended.
@@ -215,7 +215,8 @@ impl Client {
         call: &McpCall,
         arguments: &Value,
     ) -> Result<Arc<McpConnection>, WriteOutcome> {
-        // Listing before a write also finds a dead connection, on which the write would be in doubt.
+        // List the tools again before a write. This also detects a dead connection, on which the write would
+        // end up in doubt.
         let is_write = locked.effect.writes();
         let mut slot = slot.lock().await;
         slot.used_at = self.clock.mono();
@@ -266,7 +267,8 @@ impl Client {
         let change = match tools.get(&call.tool) {
             None => "is gone",
             Some(found) if *found == fingerprint(&locked.description, &locked.arguments) => {
-                // A session that ends as soon as it is restored cannot hold state.
+                // Stop restoring after two sessions in a row have ended, because such a server cannot hold
+                // state.
                 let can_restore = slot.ended_sessions < 2;
                 if let Some((store, session)) = self.store.as_deref().zip(slot.session.as_mut())
                     && (can_restore || is_write)

@@ -1,4 +1,4 @@
-//! Matching of the server address that an SDK worker's agent used against provider URLs.
+//! Matches the server address that an SDK worker's agent used against provider URLs.
 
 use std::net::IpAddr;
 
@@ -18,8 +18,8 @@ fn ip_of(url: &Url) -> Option<IpAddr> {
     url.host_str()?.trim_matches(['[', ']']).parse().ok()
 }
 
-/// Whether `address` refers to a local server. It is a host with an optional port, or a framework's name for a
-/// provider.
+/// Whether `address` refers to a local server. `address` is a host with an optional port, or a framework's
+/// name for a provider followed by `.anthill.invalid`.
 pub fn is_local(address: &str) -> bool {
     if let Some(name) = address.strip_suffix(".anthill.invalid") {
         return LOCAL_SERVERS

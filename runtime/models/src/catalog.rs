@@ -46,7 +46,6 @@ impl Catalog {
         self.0.write().unwrap_or_else(PoisonError::into_inner).config = config.clone();
     }
 
-    /// Replaces the imported table.
     pub(crate) fn import(&self, table: Option<PriceTable>) {
         self.0.write().unwrap_or_else(PoisonError::into_inner).imported = table;
     }

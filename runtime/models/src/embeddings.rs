@@ -34,7 +34,7 @@ use crate::remote::transport::{HttpTransport, HttpTransportParts};
 const BATCH_MAX: usize = 64;
 /// Maximum number of texts per call.
 const TEXTS_MAX: usize = 4096;
-/// Maximum size of one text. A signal has 600 bytes, and a task's text a few thousand.
+/// Maximum size of one text. For comparison, a signal has 600 bytes and a task's text a few thousand.
 const TEXT_BYTES_MAX: usize = 8192;
 const DIMENSIONS_MAX: usize = 4096;
 
@@ -55,8 +55,8 @@ pub struct EmbeddingsConfig {
     /// Number of dimensions to request from a provider, for models that support several. Default: the model's default.
     #[serde(default)]
     pub dimensions: Option<u32>,
-    /// Cosine, from 0 to 1, at which texts without common words are considered related. Models differ widely in how
-    /// they score unrelated texts. Default: 0.5.
+    /// Cosine similarity, from 0 to 1, at which texts that share no words are considered related. Models
+    /// differ widely in how they score unrelated texts. Default: 0.5.
     #[serde(default)]
     pub similarity_min: Option<f64>,
 }
@@ -144,8 +144,8 @@ impl Embeddings {
         })
     }
 
-    /// Sets the callback that warns the user when embeddings start to fail. Jobs continue without embeddings, so the
-    /// failure is not reported elsewhere.
+    /// Sets the callback that warns the user when embedding requests start to fail. Jobs continue without
+    /// embeddings, so the failure is not reported elsewhere.
     #[must_use]
     pub fn reporting_to(self, report: fn(&str)) -> Self {
         Self { report, ..self }

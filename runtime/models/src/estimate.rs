@@ -1,8 +1,8 @@
 //! Token and cost estimates for a request, based only on its size in bytes.
 //!
-//! No tokenizer is used, because each model family has its own and a wrong one is worse than an upper bound. Assuming
-//! two bytes per token overestimates prose, code and JSON (about four), and is close for dense text such as long
-//! numbers.
+//! No tokenizer is used, because each model family has its own and the wrong one is less reliable than an
+//! upper bound. Assuming two bytes per token overestimates the count for prose, code and JSON (about four
+//! bytes per token), and is close for dense text such as long numbers.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ const CJK_START: char = '\u{2e80}';
 const TOKENS_PER_IMAGE_MAX: u64 = 12_000;
 const TOKENS_PER_IMAGE_TYPICAL: u64 = 1_500;
 
-/// Returns the maximum cost of `request`, including one step.
+/// Returns the maximum cost of `request`. The request also counts as one step of the budget.
 pub(crate) fn worst_case(request: &ModelRequest, price: Option<Price>) -> WorstCase {
     worst_case_at(request, request.answer_tokens_max, price)
 }
@@ -47,7 +47,7 @@ pub(crate) fn worst_case_at(request: &ModelRequest, limit: u32, price: Option<Pr
     }
 }
 
-/// Returns the cost of `usage`, including one step.
+/// Returns the cost of `usage`, plus one step of the budget.
 pub(crate) fn cost(usage: &Usage, price: Option<Price>) -> Amount {
     Amount {
         tokens_in: usage.tokens_in,
@@ -87,9 +87,9 @@ pub(crate) fn produced_tokens_max(shown_bytes: u64, lasted: Duration) -> u64 {
 /// Whether a server that reported `tokens_in` prompt tokens has probably dropped part of the prompt, as Ollama does
 /// beyond its context size.
 ///
-/// No tokenizer averages more than eight characters of real text per token, once runs of one character are collapsed. A
-/// CJK character counts as two. A count close to a power of two suggests a context size, so the threshold is lower in
-/// that case.
+/// The test is the ratio of characters to tokens. No tokenizer averages more than eight on real text, if a
+/// run of one character counts as one and a CJK character as two. If `tokens_in` is close to a power of two,
+/// it is probably the context size, and the threshold is five.
 pub(crate) fn is_truncated(request: &ModelRequest, tokens_in: u64) -> bool {
     let texts = || {
         request

@@ -1,5 +1,5 @@
-//! The concurrency limit of the built-in model. It is a separate module because the configuration also reports it, and
-//! the model depends on the configuration.
+//! The concurrency limit of the built-in model. It has its own module to avoid a cycle: the configuration
+//! reports the limit, and the model depends on the configuration.
 
 /// Each response occupies one CPU. A higher limit would only fill the blocking thread pool.
 const CONCURRENCY_MAX: usize = 16;

@@ -140,8 +140,8 @@ impl Registry {
 
     /// Replaces the configuration. If `config` is invalid, the old one stays in effect.
     ///
-    /// A provider whose settings did not change keeps its learned state and rereads its key. Calls in flight finish
-    /// with the old settings.
+    /// A provider whose settings did not change keeps its learned dialects and rate limits, and rereads its
+    /// key. Calls in flight finish with the old settings.
     pub fn change(&self, config: ModelsConfig) -> Result<(), ConfigError> {
         config.check()?;
         let mut new = RegistryState::new(config);

@@ -180,7 +180,7 @@ fn counts_tokens(request: &ModelRequest) -> bool {
         .is_some_and(|raw| raw.api == ModelApi::TokenCount)
 }
 
-/// Returns an empty reply that costs only a step.
+/// Returns an empty reply that costs one step but no tokens or money.
 fn free_step(request: &ModelRequest) -> ModelReply {
     ModelReply {
         cost: estimate::cost(&Usage::default(), None),
@@ -203,8 +203,8 @@ fn capped_limit(request: &ModelRequest, options: &ModelOptions) -> u32 {
 
 /// Whether the server rejected tools and the request's only tool is `expand`.
 ///
-/// A role without tools gets `expand` for long input. It still runs, with a warning, on a server that has no tool
-/// support.
+/// A role without tools gets `expand` to page through long input. On a server without tool support, such a
+/// role still runs, with a warning.
 fn rejects_paging(request: &ModelRequest, error: &str) -> bool {
     error.contains("tool") && matches!(&request.tools[..], [tool] if tool.name == EXPAND)
 }

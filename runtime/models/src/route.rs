@@ -150,7 +150,8 @@ fn proxy_from_env(
     if exceptions.split(',').any(|exception| exception.trim() == "*") {
         return Ok(None);
     }
-    // Use the matcher only for the exceptions, because it ignores a proxy whose scheme it does not know.
+    // Use the matcher only for the `NO_PROXY` exceptions, because it ignores a proxy whose scheme it does not
+    // know.
     let matcher = Matcher::builder()
         .all("http://proxy.invalid")
         .no(exceptions)

@@ -55,7 +55,7 @@ const SCRIPT_BYTES_MAX: u64 = 16 * 1024 * 1024;
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Script {
-    /// The rules.
+    /// The rules, in the order in which they are tried.
     pub rules: Vec<ScriptRule>,
 }
 

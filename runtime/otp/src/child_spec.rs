@@ -198,8 +198,8 @@ pub enum StopOrder {
 
 /// A limit of `restarts` restarts within any `period`. One more failure shuts down the supervisor.
 ///
-/// Limits multiply along a branch of the tree: with 3 at each of four levels, a broken leaf starts 256 times before the
-/// root gives up.
+/// Limits multiply along a branch of the tree: with 3 restarts at each of four levels, a broken leaf starts
+/// 4^4 = 256 times before the root gives up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Intensity {
     pub restarts: u32,

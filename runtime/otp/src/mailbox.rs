@@ -165,8 +165,8 @@ pub struct Envelope<M> {
 }
 
 impl<M> Envelope<M> {
-    /// Wraps an internal message, such as the result of one of the actor's tasks or timers. It needs no permit, because
-    /// the number of tasks already limits these messages.
+    /// Wraps an internal message, such as the result of one of the actor's tasks or timers. It needs no
+    /// permit, because the number of such messages is bounded by the number of tasks.
     pub fn internal(message: M) -> Self {
         Self {
             lanes: None,
@@ -190,8 +190,9 @@ impl<M> Envelope<M> {
 
 impl<M> Drop for Envelope<M> {
     fn drop(&mut self) {
-        // An unhandled wake-up drops one control message, so that its caller gets an error and its permit is released.
-        // Any message will do, because an envelope is only dropped unopened once the actor has stopped.
+        // If a wake-up is dropped unhandled, drop one control message too, so that its caller gets an error
+        // and its permit is released. It does not matter which, because an envelope is dropped unopened only
+        // once the actor has stopped.
         if let (EnvelopePayload::Wakeup, Some(lanes)) = (&self.payload, &self.lanes) {
             drop(lanes.pop());
         }
@@ -226,7 +227,7 @@ impl<M> Iterator for OpenEnvelope<M> {
 
 impl<M> Drop for OpenEnvelope<M> {
     fn drop(&mut self) {
-        // Opened, but abandoned by a crash before the first message. See `Envelope::drop`.
+        // The actor opened this wake-up but crashed before taking a message. See `Envelope::drop`.
         if let (EnvelopePayload::Wakeup, 0, Some(lanes)) = (&self.payload, self.popped, &self.lanes) {
             drop(lanes.pop());
         }

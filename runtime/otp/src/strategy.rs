@@ -1,8 +1,9 @@
 //! A supervisor's logic as a pure state machine, without I/O, a clock or its own source of randomness.
 //!
-//! A [`SupervisorMachine`] receives an [`SupervisorInput`], with the time and a random number in a [`StepContext`], and appends [`SupervisorAction`]s for the
-//! shell in `tree` to perform. The same code thus runs in production, in simulations and against the reference model in
-//! the tests. It follows OTP's `supervisor`, with three deliberate deviations:
+//! A [`SupervisorMachine`] receives a [`SupervisorInput`], with the time and a random number in a
+//! [`StepContext`], and appends [`SupervisorAction`]s for the shell (the I/O layer in `tree`) to perform. The
+//! same code thus runs in production, in simulations and against the reference model in the tests. It follows
+//! OTP's `supervisor`, with three deliberate deviations:
 //!
 //! 1. Exceeding the restart intensity is an *abnormal* exit with a structured reason. OTP exits with `shutdown`, which
 //!    a parent treats as success for a transient child.
@@ -10,8 +11,8 @@
 //!    is waiting to restart. OTP would restart it with the group.
 //! 3. A child that cannot be killed is abandoned as an orphan after `kill_wait`. This cannot happen in OTP.
 //!
-//! Backoff is an addition, which [`Backoff::NONE`](crate::child_spec::Backoff::NONE) disables. A `OneForOne` supervisor
-//! starts children concurrently after its init; all other starts are sequential.
+//! Backoff is an addition to OTP, and [`Backoff::NONE`](crate::child_spec::Backoff::NONE) disables it. A
+//! `OneForOne` supervisor starts children concurrently after its init; all other starts are sequential.
 
 mod machine;
 mod restart;

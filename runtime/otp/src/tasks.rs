@@ -76,7 +76,7 @@ impl TaskSupervisor {
 
     /// Waits until the supervisor has exited.
     pub async fn ended(&self) {
-        // Nothing is ever sent, so this returns when the sender is dropped.
+        // Nothing is ever sent on this channel, so `changed` returns only when the sender is dropped.
         let _ = self.ended.clone().changed().await;
     }
 

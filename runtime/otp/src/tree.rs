@@ -242,7 +242,7 @@ impl SupervisorHandle {
     }
 }
 
-/// The cell in which `pre_start` stores the actor's only mailbox.
+/// The cell through which `pre_start` hands the actor's mailbox to the caller that spawned it.
 type HandleSlot = Arc<OnceLock<Mailbox<SupervisorMessage>>>;
 
 fn with_slot(arguments: SupervisorArguments) -> ((SupervisorArguments, HandleSlot), HandleSlot) {
@@ -268,7 +268,7 @@ enum SupervisorMessage {
     Wakeup,
 }
 
-/// Why a supervisor did not start.
+/// The reason why a supervisor failed to start.
 #[derive(Debug, thiserror::Error)]
 enum InitError {
     #[error("the spec is invalid")]

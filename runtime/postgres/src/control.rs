@@ -38,7 +38,7 @@ const WRITE: &str = "
         INSERT INTO anthill.audit SELECT new.* FROM unnest($13, $14, $15, $16, $17, $18, $19, $20, $21) new, written)
     SELECT outcome FROM attempt";
 
-/// The number of settled write ids that are deleted in one batch.
+/// The number of ids in `PgControl::settled` at which they are deleted in one batch.
 const SETTLED_MAX: usize = 256;
 
 /// The control store of a cluster.
@@ -46,8 +46,8 @@ pub struct PgControl {
     db: Database,
     /// Held during a write to the audit log, so that the writers of one node do not invalidate each other's reads.
     audit_lock: Mutex<()>,
-    /// The ids of writes that were sent only once. No retry of them can arrive, so they can be deleted early. Other ids
-    /// expire after a day.
+    /// The ids of finished writes that were sent only once. No retry of them can arrive, so they can be
+    /// deleted from `anthill.control_writes` early. Other ids expire after a day.
     settled: Mutex<Vec<i64>>,
 }
 
@@ -104,7 +104,7 @@ impl RowChange {
 }
 
 impl PgControl {
-    /// Creates the store. It is patient during an outage if `db` is.
+    /// Creates the store. Its calls wait through an outage if `db` is a patient handle.
     pub fn new(db: Database) -> Self {
         Self {
             db,
@@ -138,7 +138,7 @@ impl PgControl {
         log: &LogChange,
     ) -> Result<ControlWriteOutcome, StoreError> {
         self.delete_settled().await?;
-        // Each `RandomState` has a new random key.
+        // Each `RandomState` has a new random key, so this yields a random id.
         let id = RandomState::new().hash_one(0).cast_signed();
         let new = row.and_then(|row| row.new.as_ref());
         let chains = &log.chains;

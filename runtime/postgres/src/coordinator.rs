@@ -21,8 +21,9 @@ mod rows;
 
 use rows::{assignment, bytes, card_text, resources};
 
-/// Updates the assignments of the jobs that a node owns. Rows of other owners are locked too, so that a retry waits for
-/// the replica as the first attempt did. The row of a rejected submission, which has no journal, is deleted.
+/// Updates the assignments of the jobs that a node owns. Listed jobs with other owners are locked too, so
+/// that a retry waits for replication as the first attempt did. The row of a rejected submission, which has
+/// no journal, is deleted.
 const ASSIGN: &str = "
     WITH held AS MATERIALIZED (
         SELECT job_id, owner, epoch FROM anthill.jobs WHERE job_id = ANY ($2) AND anthill.limit_lock_waits('5s')
@@ -50,12 +51,14 @@ pub struct PgCoordinator {
     database: Database,
     /// Dedicated connections for polls, which must not queue behind other statements.
     polling: Database,
-    /// The number of each node's last claim whose outcome is known. A failed claim is retried under the same number.
+    /// For each node, the sequence number of its last claim whose outcome is known. A failed claim is retried
+    /// under the same number.
     claims: Arc<Mutex<BTreeMap<NodeId, i64>>>,
 }
 
 impl PgCoordinator {
-    /// Creates a coordinator that is patient during an outage if `database` is. Polls are never retried.
+    /// Creates a coordinator whose calls wait through an outage if `database` is a patient handle. Polls are
+    /// never retried.
     pub fn new(database: &Database) -> Self {
         Self {
             database: database.clone(),

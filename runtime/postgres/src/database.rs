@@ -33,7 +33,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout of opening a connection, over all hosts of the URL.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// The time for which a prompt handle retries.
+/// The time for which a prompt (non-patient) handle retries before it reports an outage.
 const PROMPT_RETRY_WINDOW: Duration = Duration::from_secs(2);
 
 /// The initial and the maximum delay between attempts.
@@ -82,7 +82,7 @@ impl DatabaseInner {
         let was_down = self.is_down.swap(outage.is_some(), Ordering::Relaxed);
         match outage {
             Some(error) if !was_down => warn!(database = %self.url, %error, "cannot reach the database"),
-            // Same log level as the outage, so that a log shows both.
+            // Log the recovery at the same level as the outage, so that a log that shows one shows both.
             None if was_down => warn!(database = %self.url, "the database is available again"),
             _ => {}
         }
@@ -130,7 +130,7 @@ impl Database {
         self.server.is_down.load(Ordering::Relaxed)
     }
 
-    /// Makes this handle and its clones prompt, which ends their wait for the database.
+    /// Makes this handle and its clones prompt, so that their calls stop waiting for an outage to end.
     pub fn make_prompt(&self) {
         self.is_patient.store(false, Ordering::Relaxed);
     }
@@ -179,8 +179,8 @@ impl Database {
             StoreError::Unusable { detail } if !server.was_reached.load(Ordering::Relaxed) => {
                 return Err(unusable(format!("{}: {detail}", server.url)));
             }
-            // If credentials worked before, they are being rotated or the server is being replaced, so jobs wait as in
-            // an outage.
+            // If an earlier login succeeded, the credentials are being rotated or the server is being
+            // replaced, so treat this as an outage.
             StoreError::Unusable { detail } => unavailable(detail),
             error => error,
         };

@@ -6,7 +6,8 @@ use crate::database::Database;
 use crate::failure::unusable;
 use crate::schema::check_server;
 
-/// Maximum age of a transaction. An older one delays `VACUUM`'s removal of dead rows enough to slow nodes down.
+/// The transaction age above which a warning is given. An older transaction delays `VACUUM`'s removal of dead
+/// rows enough to slow nodes down.
 const TRANSACTION_SECONDS_MAX: i64 = 300;
 
 /// The durability settings and replication state of a database server.

@@ -1,7 +1,7 @@
 //! The archive of all nodes' facts, from which a node with an empty disk catches up.
 //!
-//! A cursor is the oldest transaction that was still running at a read. A sequence is not used, because it would skip
-//! rows that commit out of order.
+//! A cursor is the id of the oldest transaction that was still running at the time of a read. A sequence
+//! number is not used, because it would skip rows that commit out of order.
 
 use anthill_contracts::id::{JobId, ReceiptId};
 use anthill_contracts::ports::clock::Timestamp;
@@ -11,13 +11,15 @@ use anthill_contracts::ports::store::StoreError;
 
 use crate::database::Database;
 
-/// Returns the next cursor in every row, and one row without a fact if none has changed.
+/// Selects the facts written since a cursor. Every row includes the next cursor. If no fact has changed,
+/// there is one row without a fact.
 const READ: &str = "SELECT pg_snapshot_xmin(snapshot)::text::bigint, key, version, value, proof
                     FROM pg_current_snapshot() snapshot LEFT JOIN anthill.facts ON written >= $1::text::xid8";
 
 const WRITE: &str = "SELECT anthill.write_facts($1, $2, $3, $4, $5, $6, $7, $8)";
 
-/// Skips rows that another node is deleting, and deletes a limited number of expired ones, so that a recall never waits long.
+/// Inserts and deletes receipts. It also deletes a limited number of expired ones, skipping rows that another
+/// node has locked, so that a recall never waits long.
 const WRITE_RECEIPTS: &str = "
     WITH deleted AS (
         DELETE FROM anthill.receipts WHERE receipt_id = ANY ($5::bytea[] || ARRAY (

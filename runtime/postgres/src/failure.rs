@@ -13,7 +13,8 @@ use tokio_postgres::error::Severity;
 /// transaction that idled or deadlocked, exhausted resources, and shutdowns.
 const TRANSIENT: [&str; 7] = ["08", "25006", "25P03", "40", "53", "55P03", "57"];
 
-/// Prefixes of the codes that end a connection for a permanent reason: its user, database or options.
+/// Prefixes of the `SQLSTATE` codes that indicate a permanent login failure: a wrong user, database or
+/// option.
 const LOGIN: [&str; 5] = ["0A", "22", "28", "3D", "42"];
 
 /// Phrases in the errors of failed logins, with their remedies.

@@ -112,7 +112,8 @@ impl PgFiles {
         Ok(count)
     }
 
-    /// Stores an item. Its content is not awaited if the item exists or exceeds the limit.
+    /// Stores an item. The `content` future is not polled if the item already exists or would exceed
+    /// `bytes_max`.
     async fn store(
         &self,
         key: &FileKey,
@@ -329,7 +330,7 @@ fn columns(key: &FileKey) -> (&str, &'static str, &[u8]) {
     (key.tenant.as_str(), kind_name(key.kind), key.digest.as_bytes())
 }
 
-/// Decodes a row of a listing. An invalid row yields `None`, and no key can refer to it.
+/// Decodes a row of a listing. Returns `None` for an invalid row, which no `FileKey` could refer to anyway.
 fn decode_listing_row(kind: FileKind, row: &Row) -> Option<StoredFile> {
     let key = FileKey {
         tenant: row.get::<_, &str>(0).parse().ok()?,

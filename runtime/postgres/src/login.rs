@@ -26,7 +26,7 @@ struct ConnectorInner {
     latest: Mutex<LatestLogin>,
 }
 
-/// The last usable login, and the error if rereading the files has failed since.
+/// The last usable login settings, and the error if rereading the files has failed since.
 struct LatestLogin {
     login: Login,
     problem: Option<StoreError>,

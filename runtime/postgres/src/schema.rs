@@ -10,8 +10,9 @@ use crate::database::{Database, PgConnection};
 use crate::failure::unusable;
 use crate::url::DatabaseUrl;
 
-/// The scripts that lead to each version of the schema. A released version is never edited. Older nodes may still be
-/// running when a script runs, or rejoin afterwards, so a script may only add to the schema.
+/// The scripts that upgrade the schema to each version. The scripts of a released version are never edited.
+/// Older nodes may still be running when a script runs, or rejoin afterwards, so a script may only add to the
+/// schema.
 const MIGRATIONS: [&[&str]; 6] = [
     &[
         "CREATE TABLE anthill.formats (name text PRIMARY KEY, number integer NOT NULL);",
@@ -36,7 +37,7 @@ const MIGRATIONS: [&[&str]; 6] = [
 /// The name of the row in `anthill.formats` that holds the schema version.
 const SCHEMA: &str = "schema";
 
-/// The name of the active format, in the database and in node cards.
+/// The key under which the active event format is stored in `anthill.formats` and in node cards.
 pub const FORMAT: &str = "event";
 
 /// The oldest supported server, as `server_version_num`.
@@ -93,8 +94,9 @@ impl Database {
         }))
     }
 
-    /// Migrates a restored database, and raises its format to at least `format`. The nodes in its tables must be
-    /// leftovers from the backup, so this fails if one still renews its lease.
+    /// Migrates a database that was restored from a backup, and raises its format to at least `format`. Any
+    /// nodes in its tables must be stale entries from the backup, so this fails if one of them still renews
+    /// its lease.
     pub async fn prepare_restored(&self, format: u8) -> Result<(), StoreError> {
         if read_formats(&mut self.connection().await?).await?.is_empty() {
             return Err(unusable(
@@ -125,8 +127,8 @@ impl Database {
     /// Makes the newest of `formats` the active format, unless one of them is already active. If live nodes cannot read
     /// it, this changes nothing and returns their names. Fails if the active format is newer.
     ///
-    /// A node must have joined before it calls this. So an older node that starts concurrently is either returned here
-    /// or rejected.
+    /// The calling node must already have joined. An older node that starts concurrently is then either among
+    /// the returned names or rejected when it starts.
     pub async fn adopt_format(&self, formats: &RangeInclusive<u8>) -> Result<Vec<String>, StoreError> {
         self.retry(|| async {
             let mut conn = self.connection().await?;
@@ -152,7 +154,7 @@ impl Database {
     }
 }
 
-/// Fails if the server is too old, or is configured in a way that breaks the fence or cannot store users' text.
+/// Fails if the server is too old, or if its configuration breaks epoch fencing or cannot store users' text.
 pub(crate) async fn check_server(conn: &mut PgConnection) -> Result<(), StoreError> {
     let sql = "SELECT current_setting('server_version_num')::integer, current_setting('server_version'),
                       current_setting('default_transaction_isolation'), current_setting('server_encoding')";
@@ -163,7 +165,7 @@ pub(crate) async fn check_server(conn: &mut PgConnection) -> Result<(), StoreErr
                 "PostgreSQL {version} is too old: expected 15 or newer"
             )));
         }
-        // At a higher isolation level, the fence of an append does not see a concurrent takeover.
+        // At a higher isolation level, an append's epoch check would not see a concurrent takeover.
         if isolation != "read committed" {
             return Err(unusable(format!(
                 "the default isolation level is `{isolation}`: run `ALTER ROLE CURRENT_USER SET \

@@ -51,7 +51,7 @@ mod writer;
 /// Capacity of the projector's request queue. Further readers wait.
 const REQUESTS_MAX: usize = 1024;
 
-/// Maximum number and size of the cached blobs of first frames.
+/// Maximum number of files in the bundle file cache, and maximum size of each.
 const BUNDLE_FILES_MAX: usize = 256;
 const BUNDLE_FILE_BYTES_MAX: usize = 64 * 1024;
 
@@ -67,7 +67,7 @@ struct PgStoreInner {
     /// The patient database handles: one for callers, and the writer's.
     patient: [Database; 2],
     clock: Arc<dyn Clock>,
-    /// Identifies the frames of this node, across its restarts.
+    /// The id that marks the frames written by this node. It stays the same across restarts.
     author: i64,
     writer_state: Arc<PgWriterState>,
     queue: AppendQueue,
@@ -166,8 +166,8 @@ impl PgStore {
             blobs.push(packed);
         }
         let body = encode_events(&append.events)?;
-        // Admission already rejects features that need a newer format. This check keeps one that it missed from
-        // breaking older nodes.
+        // Job admission already rejects features that need a newer format. This check keeps a feature that
+        // admission missed from breaking older nodes.
         if body[0] > BASE_FORMAT && body[0] > self.shared.patient[0].active_format().await? {
             let detail = format!("format {} is not active: run `anthill node finalize`", body[0]);
             return Err(StoreError::Invalid { detail });
@@ -234,8 +234,8 @@ impl JournalStore for PgStore {
 
     fn remove(&self, job_id: JobId, last_seq: u64) -> StoreFuture<'_, ()> {
         Box::pin(async move {
-            // Project first, because the job's spending outlives it and must be complete. A damaged journal is removed
-            // anyway.
+            // Project first, because the record of the job's spending outlives the job and must be complete.
+            // A damaged journal is removed anyway.
             if let Some(error @ StoreError::TooNew { .. }) = self.project(vec![job_id]).await?.remove(&job_id)
             {
                 return Err(error);

@@ -1,8 +1,9 @@
 //! Writes a bundle's files to a directory in which its programs can run.
 //!
-//! The directory is content-addressed, so all jobs of a bundle share it. It is a copy of journaled data, so it can be
-//! deleted whenever no program runs in it and is recreated on demand. Cleanup is therefore based on use. It is not
-//! based on the bundles that jobs and names still reference, because that would require scanning all of them.
+//! The directory is content-addressed, so all jobs of a bundle share it. It is a copy of journaled data, so
+//! it can be deleted whenever no program runs in it and is recreated on demand. Cleanup therefore removes the
+//! directories that have not been used recently. It does not check which bundles are still referenced,
+//! because that would require scanning all jobs and bundle names.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -17,7 +18,7 @@ use anthill_contracts::ports::program::ProgramFiles;
 /// The directories that hold bundle files.
 pub(crate) struct BundleDirs {
     root: PathBuf,
-    /// The directories in which a program was started since the last removal.
+    /// The directories in which a program was started since the last sweep.
     used: Mutex<HashMap<PathBuf, BundleDirGuard>>,
 }
 
@@ -41,8 +42,8 @@ impl BundleDirs {
         Ok((folder, hold))
     }
 
-    /// Removes the directories that were not used since the last removal, or only counts them if `dry_run` is set.
-    /// Returns their number and total size in bytes.
+    /// Removes the directories that were not used since the last sweep, or only counts them if `dry_run` is
+    /// set. Returns their number and total size in bytes.
     pub(crate) fn sweep(&self, dry_run: bool) -> io::Result<(u64, u64)> {
         let entries = match fs::read_dir(&self.root) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((0, 0)),

@@ -30,7 +30,8 @@ impl SandboxEnforcement {
         signals: true,
     };
 
-    /// Whether the enforcement suffices for commands that a model writes.
+    /// Whether both file and network access are restricted, as required for running commands that a model
+    /// wrote.
     pub(crate) const fn confines(self) -> bool {
         self.files && self.network
     }

@@ -46,7 +46,8 @@ const ATTRIBUTES: &[&str] = &["chmod", "chown", "utime", "setting times"];
 
 const OWN_PROCESS: &[&str] = &["/proc/", "uv_resident_set_memory"];
 
-/// Symptoms of Python's shared semaphores and Node's list of network interfaces, which no setting allows.
+/// Error texts from Python's shared semaphores and Node's listing of network interfaces. No setting allows
+/// either.
 const UNAVAILABLE: &[&str] = &["_multiprocessing.SemLock(", "uv_interface_addresses"];
 
 const OFFLINE: &[&str] = &[
@@ -80,7 +81,8 @@ const MISSING_MODULE: &[&str] = &[
     "error while loading shared libraries",
 ];
 
-/// Symptoms of the limits that the kernel enforces by failing a call, and of the private home directory.
+/// Further error texts with their hints: limits that the kernel enforces by failing a system call, and git
+/// failing without the user's home directory.
 const OTHERS: [(&[&str], &str); 5] = [
     (
         &[

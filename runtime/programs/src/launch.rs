@@ -50,7 +50,7 @@ impl ProgramHost {
         })?;
         let marks = self.reaper.ensure_running().map_err(refused)?;
         let scratch = self.scratches.make().map_err(refused)?;
-        // The scratch directory's name makes the mark unique.
+        // The scratch directory's name makes the program's `MARK` value unique.
         let mark = format!("{marks}{}", scratch.name());
         let path = self.executable(name, &folder);
         let operand = program.argv.iter().skip(1).find_map(|word| files.files.get(word));
@@ -141,7 +141,7 @@ impl ProgramHost {
     }
 }
 
-/// Points a command at the proxy if it has a host list, and returns that list.
+/// Points a command at the proxy if `network` is a host list, and returns that list.
 fn configure_proxy<'a>(command: &mut Command, network: &'a Network, site: LaunchSite<'_>) -> &'a [String] {
     let hosts = match network {
         Network::Hosts(hosts) if !hosts.is_empty() => hosts,
@@ -152,7 +152,7 @@ fn configure_proxy<'a>(command: &mut Command, network: &'a Network, site: Launch
         proxy::set_endpoint_env(command);
     }
     if matches!(site, LaunchSite::View(_)) {
-        // A project's tests connect to their own local servers.
+        // Let a project's tests connect to their own local servers without the proxy.
         let mut own = vec!["localhost", "127.0.0.1", "::1"];
         own.retain(|name| !hosts.iter().any(|host| host.contains(name)));
         command.envs(["NO_PROXY", "no_proxy"].map(|name| (name, own.join(","))));

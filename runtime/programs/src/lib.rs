@@ -78,7 +78,7 @@ const SECRET_BYTES_MAX: u64 = 64 * 1024;
 
 /// Starts programs on this machine.
 pub struct ProgramHost {
-    /// The directory in which programs can read only their own files.
+    /// The directory that is hidden from programs, except for each program's own files in it.
     hidden: PathBuf,
     bundle_dirs: BundleDirs,
     environment: BTreeMap<String, OsString>,
@@ -134,14 +134,14 @@ impl ProgramHost {
         self
     }
 
-    /// Returns the number and total size in bytes of the bundle directories that no program has used since the last
-    /// removal. Blocks on disk I/O.
+    /// Returns the number and total size in bytes of the bundle directories that no program has used since
+    /// the last `remove_unused`. Blocks on disk I/O.
     pub fn unused(&self) -> io::Result<(u64, u64)> {
         self.bundle_dirs.sweep(true)
     }
 
-    /// Removes the directories that [`Self::unused`] counts, and returns their number and size. They are recreated on
-    /// demand.
+    /// Removes the directories that `unused_bundle_dirs` counts, and returns their number and size. They are
+    /// recreated on demand.
     pub fn remove_unused(&self) -> io::Result<(u64, u64)> {
         self.bundle_dirs.sweep(false)
     }
@@ -149,7 +149,7 @@ impl ProgramHost {
     /// Whether `name` is an absolute path to a file or the name of an executable in `path`.
     pub fn has(name: &str, path: Option<&OsString>) -> bool {
         if name.contains('/') {
-            // A relative path would be resolved in the bundle's directory and not here.
+            // A relative path is resolved against the bundle's directory, which is unknown here.
             return Path::new(name).is_absolute() && Path::new(name).is_file();
         }
         find_in_path(name, path).is_some()

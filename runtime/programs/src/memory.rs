@@ -17,10 +17,10 @@ use crate::watchdog::{ProcessStat, ids, kill_reasons, processes, resident_bytes,
 
 const MIB: u64 = 1024 * 1024;
 
-/// The fraction of the limit that is kept free, as a divisor.
+/// The limit divided by this is the amount of memory that is kept free.
 const RESERVE_DIVISOR: u64 = 8;
 
-/// The fraction of the limit, as a divisor, below which the children are not blamed for a shortage.
+/// If the children use less than the limit divided by this, they are not blamed for a memory shortage.
 const NEGLIGIBLE_DIVISOR: u64 = 16;
 
 /// The fastest expected memory growth. Checks are scheduled before growth at this rate could use up the free memory.
@@ -171,8 +171,8 @@ fn kill_largest_child(limit_bytes: u64) -> Duration {
     PAUSE_MIN
 }
 
-/// Waits briefly for killed processes to exit. Their memory counts until then, which would get the next largest child
-/// killed too.
+/// Waits briefly for killed processes to exit. Their memory counts until then, so checking too early would
+/// kill the next largest child too.
 fn wait_for_exit(killed: &[Pid]) {
     for _ in 0..PAUSE_MAX.as_millis() / PAUSE_MIN.as_millis() {
         let mut living = processes();

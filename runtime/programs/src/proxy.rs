@@ -47,8 +47,8 @@ const CONNECTIONS_MAX: usize = 64;
 /// Maximum size of a request or response head.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 
-/// The timeout for reading a request head, for connecting, and for the other half of a half-closed tunnel. The wait for
-/// a response is limited only by the program's own timeout.
+/// The timeout for reading a request head, for connecting, and for a half-closed tunnel to close fully. The
+/// wait for a response is limited only by the program's own timeout.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pause after a failed `accept`, such as for lack of descriptors.
@@ -78,7 +78,8 @@ struct ProxyAccess {
 
 /// A running proxy.
 pub(crate) struct Proxy {
-    /// Shared with the task that polls it. Aborting the task is not enough: it could still send after `abort` returns.
+    /// The future that serves all connections, shared with the task that polls it so that `drop` can destroy
+    /// it synchronously. An aborted task could still send after `abort` returns.
     serving: Arc<Mutex<Option<BoxFuture<'static, ()>>>>,
     /// The model endpoint, if the program may reach it.
     pub(crate) endpoint: Option<Arc<ProgramModelEndpoint>>,
@@ -186,7 +187,7 @@ async fn serve_client(client: TcpStream, reach: Arc<ProxyAccess>) {
         .preserve_header_case(true)
         .serve_connection(TokioIo::new(client), service)
         .with_upgrades();
-    // One at a time, so that a client has at most two upstream connections.
+    // Run one transfer at a time, so that a client has at most two upstream connections.
     let transfers = async {
         while let Some(transfer) = rx.recv().await {
             transfer.await;
@@ -288,9 +289,10 @@ async fn relay(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin
     to.shutdown().await
 }
 
-/// Restores normal closing after a complete exchange, so that the server does not get a reset.
+/// Undoes the zero linger time after a complete exchange, so that closing does not send the server a TCP
+/// reset.
 fn close_gracefully(server: &TcpStream) {
-    // If this fails, the reset is harmless by now.
+    // If this fails, the server gets a reset, which is harmless after a complete exchange.
     let _ = set_socket_linger(server, None);
 }
 

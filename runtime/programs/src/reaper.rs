@@ -1,9 +1,9 @@
 //! The reaper: a shell that kills the remaining programs if this process dies abruptly.
 //!
-//! It waits for its input to close, which happens however this process ends, and then kills the process groups listed
-//! in an unlinked file. Maintaining the file takes one write when a program starts and one when it ends, and wakes no
-//! process. If `/proc` is available, the reaper also finds processes that have left their group: by their parents, and
-//! by the [`MARK`] variable, which even newly started ones have.
+//! It waits for its input to close, which happens however this process ends, and then kills the process
+//! groups listed in an unlinked file. Maintaining the file takes one write when a program starts and one when
+//! it ends, and wakes no process. If `/proc` is available, the reaper also finds processes that have left
+//! their group, both by their parents and by the [`MARK`] variable that they inherit.
 //!
 //! A parent-death signal is not used, because it does not reach grandchildren and needs unsafe code.
 
@@ -22,9 +22,9 @@ pub(crate) const MARK: &str = "ANTHILL_KEEPER";
 
 /// The reaper's shell script.
 ///
-/// It ignores terminal signals so that it can finish its work, and reads the list of groups from its standard output.
-/// It finds all descendants before killing any, because orphans are reparented. It searches for the mark several times,
-/// because a marked process may be spawning others.
+/// It ignores terminal signals so that it can finish its work, and reads the list of groups from the file
+/// that is open as its standard output. It finds all descendants before killing any, because orphans are
+/// reparented. It searches for the mark several times, because a marked process may be spawning others.
 const SCRIPT: &str = r#"
 trap '' HUP INT TERM
 read -r nothing

@@ -37,8 +37,8 @@ pub(crate) const OUTPUT_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Maximum size of the retained tail of the error output.
 pub(crate) const STDERR_TAIL_BYTES_MAX: usize = 2 * 1024;
 
-/// Maximum size of the lines buffered to redact multi-line secrets. Beyond it the buffer is flushed, and a secret that
-/// spans the flush is recognized only by its longer lines.
+/// Maximum size of the lines buffered to redact multi-line secrets. Beyond this size the buffer is flushed.
+/// If a secret spans the flush, only its longer lines are redacted, each on its own.
 pub(crate) const BUFFERED_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The time that a program has to exit after closing its output.
@@ -100,7 +100,7 @@ pub(crate) struct SandboxedProcess {
     excess: KillReason,
     /// Maximum size of a file that the program may write.
     disk_mib: u32,
-    /// Dropped after `group`, together with the fields below.
+    /// This field and the following ones must be dropped after `group`.
     _folder: BundleDirGuard,
     _tasks: JoinSet<()>,
     scratch: ProgramScratchDir,
@@ -125,7 +125,8 @@ impl ProcessGroupGuard {
 
     fn kill(&mut self) {
         if !std::mem::replace(&mut self.is_killed, true) {
-            // Processes that left the group are killed later, but lose the network now.
+            // Processes that left the group are killed later, but dropping the proxy cuts off their network
+            // access at once.
             self.proxy = None;
             self.watchdog.forget(self.id);
             self.reaper.kill_group(self.id);
@@ -277,8 +278,8 @@ impl SandboxedProcess {
         }
     }
 
-    /// Whether lines are buffered until the program exits, to redact secrets across lines. This is safe once its input
-    /// is complete, because it then expects no replies.
+    /// Whether lines are buffered until the program exits, to redact secrets across lines. This is safe once
+    /// the program has all its input, because it is then not waiting for a reply to its output.
     const fn buffers_lines(&self) -> bool {
         self.pending_input.is_last && self.redactor.match_bytes_max() > 0
     }
@@ -377,8 +378,8 @@ impl SandboxedProcess {
         ProcessEvent::Ended(Exit { hint, ..exit })
     }
 
-    /// Reports a file that exceeds the size limit. The kernel kills a process for that, but [`limit`] is called just
-    /// after the start, and a fast program can write the file first.
+    /// Describes the violation if the program wrote a file above the size limit. The kernel normally kills it
+    /// with `SIGXFSZ`, but the limit is set just after the start, so a fast program can write the file first.
     fn file_size_violation(&self, status: Option<ExitStatus>) -> Option<String> {
         let is_told = status.and_then(|status| status.signal()) == Some(Signal::XFSZ.as_raw());
         let bytes_max = u64::from(self.disk_mib) * 1024 * 1024;
@@ -399,7 +400,8 @@ impl SandboxedProcess {
     fn redacted_stderr(&self) -> String {
         let mut text = String::from_utf8_lossy(&self.redactor.redact_bytes(&self.stderr_tail)).into_owned();
         if self.is_stderr_truncated {
-            // A secret whose start was discarded would not be recognized, so drop its possible remainder.
+            // The truncation may have cut off the start of a secret, whose rest would not be recognized, so
+            // drop enough text to cover it.
             let begin = text.ceil_char_boundary(self.redactor.match_bytes_max().min(text.len()));
             text.drain(..begin);
         }
@@ -417,11 +419,12 @@ pub(crate) fn limit(program: Pid, may: &Permits) {
     const UNWATCHED: u64 = 4096 * MIB;
     let limits = [
         (Resource::Core, 0),
-        // A fallback for the watchdog. It triggers a second later, because the watchdog also reports which limit was
-        // exceeded.
+        // A fallback for the watchdog. The extra second lets the watchdog act first, because it can report
+        // which limit was exceeded.
         (Resource::Cpu, u64::from(may.cpu_seconds) + 1),
         (Resource::Nofile, OPEN_FILES_MAX),
-        // This limit counts all of the user's tasks, so add the machine's total as an upper bound.
+        // This limit counts all of the user's processes and threads, so add the machine's current total as an
+        // upper bound on the others.
         (
             Resource::Nproc,
             crate::watchdog::system_task_count() + u64::from(may.processes),

@@ -1,9 +1,10 @@
 //! The Linux sandbox: Landlock restricts file access, and a seccomp filter restricts everything else.
 //!
-//! Both are applied to a thread that then spawns the program. The program and its descendants inherit them, and the
-//! rest of the runtime is unaffected. The thread in turn inherits the filter from its [starter]. So no code runs
-//! between fork and exec, which would need unsafe code and a fork that is ten times slower for a large process. The
-//! kernel enforces the restrictions that it supports, and [`enforcement`] reports them.
+//! Both are applied to a thread that then spawns the program. The program and its descendants inherit them,
+//! and the rest of the runtime is unaffected. The thread in turn inherits the filter from its [starter]. No
+//! code therefore has to run between fork and exec, which would need unsafe code and a full fork, ten times
+//! slower for a large process. The kernel enforces the restrictions that it supports, and [`enforcement`]
+//! reports them.
 //!
 //! Namespaces need privileges that containers do not grant, so only a program with a host list gets a [namespace], and
 //! only a workspace gets a [view]. A [launcher] costs another exec, and is used only for these two or for access to the
@@ -130,7 +131,7 @@ pub(crate) struct Sandbox {
     base_rules: Vec<(PathFd, FsAccess)>,
     /// The canonical paths of the base rules, without excluding the hidden directory.
     base_paths: Vec<PathBuf>,
-    /// The base paths before resolving symlinks. The next field has the symlinks on those paths.
+    /// The base paths before resolving symlinks. `base_links` has the symlinks along those paths.
     base_names: Vec<PathBuf>,
     base_links: BTreeMap<PathBuf, PathBuf>,
     /// The `PATH` directories outside `/usr`, each with the other paths that its programs need in a view.
@@ -173,11 +174,11 @@ struct Grants {
 /// Spawns a program from a confined thread.
 #[derive(Default)]
 pub(crate) struct Spawner {
-    /// Set if the program changes attributes through this process.
+    /// Set if this process changes file attributes on the program's behalf.
     broker: Option<AttributeBroker>,
     /// The proxy's listener, if this thread is in a new network namespace.
     listener: Option<TcpListener>,
-    /// Set if the program is not started directly.
+    /// Set if the program is started through a launcher.
     launcher: Option<Launcher>,
 }
 
@@ -374,8 +375,8 @@ impl Sandbox {
         answered.recv().unwrap_or_else(|_| Err(io::Error::other(lost)))
     }
 
-    /// Checks that each path is a directory that does not overlap the hidden one, because a rule covers everything
-    /// below its path.
+    /// Checks that each path is a directory that does not overlap the hidden directory, because a Landlock
+    /// rule covers everything below its path.
     fn check_writable(&self, places: &[PathBuf]) -> io::Result<()> {
         for place in places {
             let problem = match fs::canonicalize(place).ok().filter(|real| real.is_dir()) {
@@ -403,8 +404,8 @@ impl Sandbox {
                 grants.reads_own_process = true;
                 continue;
             }
-            // A directory named in the permits must be listable. The rule covers everything below it, including the
-            // names in the hidden directory.
+            // A directory named in the permits must be listable even if it contains the hidden directory,
+            // although this exposes the file names in the latter.
             if self.hidden.starts_with(&place) && place != self.hidden {
                 grants.listed.push(place.clone());
             }
@@ -507,8 +508,9 @@ const fn has_host_list(may: &Permits) -> bool {
     !may.network.is_open() && !may.network.is_off()
 }
 
-/// Returns the [`INHERITED`] files in the ancestors of `folder`. A symlink counts only if its target also has such a
-/// name, because it may come from a checkout that contains the data directory.
+/// Returns the canonical paths of the `ANCESTOR_LOOKUP_NAMES` found in the ancestors of `folder`. A symlink
+/// counts only if its target also has such a name, because the link may come from an untrusted checkout that
+/// contains the data directory.
 fn inherited(folder: &Path) -> impl Iterator<Item = PathBuf> {
     let above = folder.ancestors().skip(1);
     let found = above.flat_map(|folder| INHERITED.map(|name| folder.join(name)));
@@ -538,9 +540,9 @@ fn outermost(places: impl Iterator<Item = PathBuf>) -> Vec<PathBuf> {
 
 /// Returns paths that cover `place` except for the `hidden` directory.
 ///
-/// Landlock rules can only grant access, so files created next to the hidden directory later are inaccessible until the
-/// next start. A data directory inside a readable path is not rejected, because a container that works in
-/// `/usr/src/app` could then run no job.
+/// Landlock rules can only grant access, so the hidden directory's siblings are listed one by one, and
+/// siblings created later are inaccessible until the next start. A data directory inside a readable path is
+/// not rejected, because a container whose working directory is `/usr/src/app` could then run no job.
 fn without_hidden(place: PathBuf, hidden: &Path) -> Vec<PathBuf> {
     if place.starts_with(hidden) {
         return Vec::new();

@@ -21,8 +21,8 @@ use rustix::process::{Pid, test_kill_process};
 use tempfile::TempDir;
 use tokio::runtime::Handle;
 
-/// Maximum number of entries examined for an oversized file. A program cannot create more before its limits are
-/// applied.
+/// Maximum number of entries examined when looking for an oversized file. A program has no time to create
+/// more before its limits are applied.
 const ENTRIES_MAX: usize = 64;
 
 /// Creates scratch directories.
@@ -81,7 +81,7 @@ impl ScratchPool {
         })
     }
 
-    /// Creates a directory that only this user can access.
+    /// Creates a directory in `parent` that only this user can access.
     fn folder_in(&self, parent: &Path) -> io::Result<TempDir> {
         let prefix = format!("{}{}-", self.prefix, std::process::id());
         tempfile::Builder::new()
@@ -120,7 +120,7 @@ impl ScratchPool {
                 Vec::new()
             }
         };
-        // Remove them outside the lock, so that other programs can start.
+        // Remove the unused outer directories outside the lock, so that other programs can start.
         drop(unused);
     }
 

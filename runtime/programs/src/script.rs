@@ -19,7 +19,7 @@ const CRLF: &str = "the script has CR LF line endings; save it with LF";
 pub(crate) struct ScriptInfo {
     /// The interpreter in the `#!` line, if any.
     pub(crate) interpreter: Option<PathBuf>,
-    /// A problem that explains any failure of the program.
+    /// A problem with the script that would explain why the program fails.
     pub(crate) problem: Option<String>,
 }
 

@@ -67,8 +67,8 @@ impl Insider {
         Some((Self { requests }, InsiderLoop { requests: asking }))
     }
 
-    /// Kills any of `processes` that belong to the program, and returns their number. Returns 1 if the insider does not
-    /// reply in time.
+    /// Kills any of `processes` that belong to the program, and returns their number. Returns 1 if the
+    /// insider does not reply in time, because some may remain.
     pub(crate) fn kill(&self, processes: Vec<Pid>) -> usize {
         self.request(processes, Some(Signal::KILL))
             .map_or(1, |killed| killed.len())
@@ -106,7 +106,8 @@ impl InsiderLoop {
         // The program has already started, so it does not inherit this priority. If raising it is not permitted, the
         // per-user process limit applies instead.
         let _ = setpriority_process(None, HIGHEST_PRIORITY);
-        // The threads of one process can always signal each other.
+        // Exclude this process: its threads can always signal each other, so it would look like one of the
+        // program's.
         let own = getpid();
         for mut request in self.requests {
             let reaches = |process: Pid| match request.signal {

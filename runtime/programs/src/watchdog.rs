@@ -5,8 +5,8 @@
 //! Detecting that costs two small file reads fifty times a second. The thread exits with the last program.
 //!
 //! A process can leave its program's group and lose its parent between two scans. It is then found by its
-//! [traces](crate::traces). Such processes also outlive their program, so the same thread sweeps for them after the
-//! program ends, at most four times a second, and no actor has to wait for that.
+//! [traces](crate::traces). Such processes survive the kill of the group, so the same thread sweeps for them
+//! after the program ends, at most four times a second. No actor has to wait for the sweep.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
@@ -27,10 +27,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The number of polls between two scans of all programs, and between two sweeps.
 const POLLS_PER_SCAN: u32 = 12;
 
-/// The growth in the machine's processes and threads since the last scan that triggers an early one.
+/// An early scan is triggered if the machine's process and thread count has grown by this much since the last
+/// scan.
 const FAST_PROCESSES: u64 = 64;
 
-/// The drop in free memory since the last scan that triggers an early one.
+/// An early scan is triggered if free memory has dropped by this much since the last scan.
 const FAST_MEMORY_KIB: u64 = 256 * 1024;
 
 /// Maximum number of files that a program may have in its directories.
@@ -40,7 +41,7 @@ const MIB: u64 = 1024 * 1024;
 
 type WatchedPrograms = Vec<Arc<WatchedProgram>>;
 
-/// A description of the limit for which a program was killed, set at that time.
+/// A description of the limit for which a program was killed. Unset until it is killed.
 pub(crate) type KillReason = Arc<OnceLock<String>>;
 
 /// A process ID and start time. IDs are reused, but the pair is unique.
@@ -164,14 +165,15 @@ impl Watchdog {
         let place = rounds.programs.iter().position(|program| program.group == group);
         if let Some(place) = place {
             let program = rounds.programs.swap_remove(place);
-            // Without the thread, nothing would remove it from the list.
+            // If the watchdog thread is not running, nothing would ever remove the program from `ended`.
             if rounds.is_running {
                 rounds.ended.push(program);
             }
         }
     }
 
-    /// Kills the leftover processes of ended programs immediately, because the thread ends with this process.
+    /// Kills the leftover processes of ended programs immediately. Called at shutdown, when the watchdog
+    /// thread may not get to sweep again.
     pub(crate) fn finish(&self) {
         let ended = self.lock().ended.clone();
         if !ended.is_empty() {
@@ -286,7 +288,7 @@ fn parse(stat: &str) -> Option<ProcessStat> {
         parent: fields.get(1)?.parse().ok()?,
         group: fields.get(2)?.parse().ok()?,
         session: fields.get(3)?.parse().ok()?,
-        // A process whose main thread has exited shows the same state but keeps running.
+        // A process whose main thread has exited also shows state `Z`, but its other threads keep running.
         is_zombie: fields.first() == Some(&"Z") && number(17)? <= 1,
         start_ticks: number(19)?,
         threads: number(17)?,
@@ -437,8 +439,8 @@ impl WatchedProgram {
     }
 }
 
-/// Returns possible orphans: processes in this session that started no earlier than `since`, are not `known`, and whose
-/// parent is not such a process itself. The parent may be an older process that adopts orphans.
+/// Returns possible orphans: processes in this session that started at or after `since` and are not `known`,
+/// excluding the children of such processes. An orphan's parent may be any older process that adopts orphans.
 fn strays(processes: &[ProcessStat], known: &BTreeSet<i32>, since: u64) -> Vec<ProcessStat> {
     let mut strays = suspects(processes);
     strays.retain(|process| process.start_ticks >= since && !known.contains(&process.id));
@@ -521,8 +523,8 @@ fn deleted_file_bytes(processes: &[ProcessStat]) -> u64 {
     each.values().sum()
 }
 
-/// Returns how much the free space on a program's disks has shrunk since the first call. Permission tests make their
-/// own directories unreadable, and this bounds how much they can hide there.
+/// Returns how much the free space on a program's disks has shrunk since the first call. This is an upper
+/// bound on the data in directories that the program has made unreadable, as tests of file permissions do.
 fn disk_growth(program: &WatchedProgram) -> u64 {
     let disks = program.written.iter().flat_map(rustix::fs::statvfs);
     let free: BTreeMap<u64, u64> = disks

@@ -68,7 +68,8 @@ impl Default for Case {
 }
 
 impl Case {
-    /// The default effect class. It is a write that is allowed by default, so that an expected `ask` must come from the file.
+    /// The default effect class: a kind of write that is allowed by default, so that a test that expects
+    /// `ask` passes only if the policy file asks for it.
     pub const EFFECT: EffectClass = EffectClass::IdempotentWrite;
 
     /// Returns the facts that rules see.

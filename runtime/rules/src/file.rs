@@ -28,7 +28,8 @@ const APPROVERS_MAX: usize = 64;
 const EXPIRES_MAX: Millis = Millis(365 * 24 * 60 * 60 * 1000);
 const NAME_REMEDY: &str = "use lowercase letters, digits, `-` and `_`";
 
-/// The author of a file. A bundle can only tighten the policy, and has lower limits because tenants can push one.
+/// The author of a policy file. A bundle's file can only tighten the policy, and has lower size limits
+/// because tenants can push bundles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Author {
     Operator,
@@ -177,8 +178,8 @@ impl PolicyFile {
         self.rules.len()
     }
 
-    /// Returns these rules as the policy of `bundle`. A name of one of the bundle's tools is then never treated as an
-    /// alias, in any rule.
+    /// Returns these rules as the policy of `bundle`. In all rules, a name that one of the bundle's tools has
+    /// then matches only that tool, and is not treated as an alias of another.
     #[must_use]
     pub fn for_bundle(&self, bundle: &Bundle) -> Self {
         Self {

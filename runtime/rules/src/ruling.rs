@@ -51,7 +51,7 @@ struct StrictestDecision<'a> {
     rules: Vec<&'a CompiledRule>,
     /// The first rule that failed, with its error.
     failure: Option<(&'a CompiledRule, String)>,
-    /// The message of a default that has the same decision.
+    /// The message of a file's `default`, if that contributed this decision.
     default: Option<String>,
 }
 
@@ -176,7 +176,8 @@ impl<'a> StrictestDecision<'a> {
         ruling
     }
 
-    /// Applies the strictest terms of all `ask` rules and defaults, or denies the call if no approvers could meet them.
+    /// Sets the strictest approval terms (quorum, approvers, expiry) of all `ask` rules and defaults, or
+    /// denies the call if no approvers could meet them.
     fn set_terms(&self, ruling: &mut PolicyRuling) {
         let expiries = self.rules.iter().map(|rule| rule.expires);
         let of_default = self.default.as_ref().map(|_| PolicyRuling::EXPIRES);

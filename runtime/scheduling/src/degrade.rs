@@ -28,7 +28,7 @@ pub struct DegradeRule {
     pub queue_age: Option<Duration>,
     /// The limit on the fraction of calls that fail. Must be positive.
     pub error_rate: Option<f64>,
-    /// The time for which a limit must be reached before the level rises.
+    /// The time for which a metric must stay at or above its limit before the level rises.
     pub lasting: Duration,
 }
 

@@ -1,9 +1,9 @@
 //! A weighted fair queue that assigns a limited number of slots to tenants.
 //!
-//! A free slot goes to the tenant with the least usage, relative to its weight, since slots became scarce. Usage is the
-//! time for which slots are held rather than the number of grants, because one grant may last a second and another an
-//! hour, so counting grants would starve tenants with short ones. Usage from before slots became scarce is ignored, and
-//! a tenant that arrives later starts about level with the next tenant in line.
+//! A free slot goes to the tenant with the least usage, relative to its weight, since slots became scarce.
+//! Usage is the time for which slots are held rather than the number of grants, because one grant may last a
+//! second and another an hour, so counting grants would starve tenants with short ones. A tenant that arrives
+//! while slots are scarce starts with about the same usage as the next tenant in line.
 //!
 //! Within a tenant, urgent requests come first. Each priority level is worth a fixed waiting time, so less urgent
 //! requests do not starve. A request that is blocked by its own tenant's or scope's limit does not delay others.
@@ -21,15 +21,16 @@ use std::time::Duration;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::operations::WorkScope;
 
-/// The waiting time that one priority level is worth.
+/// A request that is one priority level more urgent is ordered as if it had waited this much longer.
 const PRIORITY_STEP: Duration = Duration::from_mins(10);
 
 /// The usage that each held slot is charged in advance. Without it, a tenant with short grants would lose a slot to one
 /// with long grants whenever it is briefly ahead, and regain it only when a long grant ends.
 const ADVANCE_CHARGE: Duration = Duration::from_secs(10);
 
-/// The maximum credit for unused share that a tenant retains over one that holds slots. Without it, a light user would
-/// start level at each arrival, and could fall behind after a single grant.
+/// The maximum amount by which an arriving tenant's usage may be below that of the next tenant in line, if
+/// that one holds slots. Without this credit, a light user would tie at each arrival, and could fall behind
+/// after a single grant.
 const HEAD_START: Duration = Duration::from_secs(2);
 
 /// The slot limits of a queue.
@@ -112,7 +113,7 @@ pub struct SlotCounts {
     pub waiting: u64,
 }
 
-/// The position of a set of a tenant's waiting requests.
+/// The queue position of a subset of a tenant's waiting requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueuePosition {
     /// The number of requests in the set.
@@ -139,7 +140,8 @@ pub enum BlockingLimit {
 /// A pool of slots and the requests that wait for them. Each request carries a value `W`, which is returned when it is
 /// granted.
 ///
-/// Between calls, no waiting request could use a free slot. The `now` argument must never decrease.
+/// Invariant: after every call, no waiting request could use a free slot. The `now` argument must never
+/// decrease.
 pub struct FairQueue<W> {
     slots: SlotUsage,
     /// Whether some request is blocked only by the total number of slots.
@@ -153,8 +155,8 @@ pub struct FairQueue<W> {
 /// A tenant's usage and the sequence number of its last grant. On a tie, the tenant that has waited longer comes first.
 type Rank = (Duration, u64);
 
-/// The tenants that are waiting and below their own limit, by rank. Usage grows while slots are held, so a stored rank
-/// may be too low, but never too high.
+/// The tenants that are waiting and below their own limit, by rank. Usage grows while slots are held, so a
+/// stored rank may understate a tenant's usage, but never overstates it.
 #[derive(Default)]
 struct TenantOrder(BTreeMap<Rank, TenantId>);
 
@@ -224,7 +226,8 @@ impl<W> FairQueue<W> {
         });
     }
 
-    /// Counts a resource that a tenant holds elsewhere, as a result of a grant here, as if it were one of its slots.
+    /// Counts one more slot towards a tenant's usage without taking one from the pool. Used for a resource
+    /// that the tenant holds elsewhere as a result of a grant here.
     pub fn charge(&mut self, tenant: &TenantId, now: Duration) {
         self.update_tenant(tenant, now, |tenant| tenant.held += 1);
     }
@@ -314,8 +317,8 @@ impl<W> FairQueue<W> {
 
     /// Returns each tenant's longest wait among requests that are blocked only by the total number of slots.
     ///
-    /// A tenant is omitted if its weighted demand does not exceed the weighted slots that another tenant holds, because
-    /// that tenant is then the cause of the wait.
+    /// A tenant is omitted if its held and requested slots, divided by its weight, do not exceed another
+    /// tenant's held slots, divided by that tenant's weight. The other tenant is then the cause of the wait.
     pub fn longest_waits(&self, now: Duration) -> BTreeMap<TenantId, Duration> {
         let held = self
             .tenants
@@ -484,7 +487,7 @@ impl<W> FairQueue<W> {
         tenant.accrue_usage(now);
         let changed = change(tenant);
         self.order.reinsert(id, tenant);
-        // While slots are scarce, idle tenants are retained for their usage.
+        // While slots are scarce, idle tenants are retained so that their usage is not forgotten.
         if tenant.is_idle() && !self.is_scarce {
             self.tenants.remove(id);
         }

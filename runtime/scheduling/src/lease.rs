@@ -13,7 +13,7 @@ use anthill_contracts::ports::cluster::{ClusterPollResult, Departure, NodeCard, 
 /// The polling interval of an idle node, unless its lease is very short.
 const INTERVAL: Duration = Duration::from_millis(300);
 
-/// Returns the control version of a cluster.
+/// Returns the cluster's control version: the highest version of any control space.
 pub fn control_version(result: &ClusterPollResult) -> u64 {
     result.versions.values().copied().max().unwrap_or_default()
 }
@@ -60,8 +60,8 @@ struct PeerObservation {
     renewals: u64,
     period: Duration,
     silence: Duration,
-    /// Whether a gap between polls has reset `silence`. Only the first gap does, or slow polls would prevent a
-    /// failover.
+    /// Whether a long gap between this node's polls has already reset `silence`. Only the first gap does,
+    /// because slow polls would otherwise prevent a failover.
     has_restarted: bool,
 }
 
@@ -108,7 +108,7 @@ impl NodeLease {
         }
         if let Some(renewal) = contact.poll.renewal {
             self.renewed = Some((renewal, contact.sent));
-            // The margin covers clock drift, and the time between a check and the call that it allows.
+            // The 10% margin covers clock drift, and the time between checking the lease and making the call.
             let until = contact.sent + self.period.saturating_sub(self.period / 10);
             match control_version(contact.polled) {
                 version if version <= self.applied => self.trusted_until = self.trusted_until.max(until),
@@ -183,7 +183,8 @@ impl NodeLease {
                 let is_gap = elapsed > peer.period / 2;
                 peer.has_restarted = last.has_restarted || is_gap;
                 if last.has_restarted || !is_gap {
-                    // Cap the increment, because a slow poll may have been mostly a short outage.
+                    // Cap the increment, because most of a slow poll's duration may have been a database
+                    // outage, during which the peer could not renew.
                     peer.silence = last.silence + elapsed.min(peer.period / 4);
                 }
             }

@@ -1,9 +1,10 @@
 //! The budget of one job: the spending of its tasks, and the reservations of steps in flight.
 //!
-//! A step's worst case is reserved before it runs. Afterwards its actual cost is committed and the rest is released. In
-//! the job and in each task, `committed + reserved <= limit` always holds (invariant I8), except for costs that have
-//! already been incurred, whose excess is tracked. An actual cost may exceed its reservation if a provider does not
-//! enforce the cap ([`BudgetLedger::overrun`]), and journaled amounts are booked even if the limits have since been lowered.
+//! A step's worst case is reserved before it runs. Afterwards its actual cost is committed and the rest is
+//! released. In the job and in each task, `committed + reserved <= limit` always holds (invariant I8), unless
+//! costs that were already incurred exceed the limit. That excess is tracked. It arises if a provider does
+//! not enforce the output limit ([`BudgetLedger::overrun`]), or if journaled amounts are booked after the
+//! limits were lowered.
 //!
 //! A reservation belongs to a step rather than an attempt, so the next attempt at an unfinished step reuses it.
 //! Reservations are not RAII guards, because a crash would drop them, and their purpose is to survive crashes. If an

@@ -14,7 +14,7 @@ use anthill_contracts::ports::operations::PeriodLimits;
 pub(crate) const PERIOD_DIMENSIONS: [Dimension; 3] =
     [Dimension::Usd, Dimension::TokensIn, Dimension::TokensOut];
 
-/// The reason why a call does not fit a budget. In the derived order, the longest-lasting shortage is the greatest.
+/// The reason why a call does not fit a budget. The derived `Ord` ranks the longest-lasting shortage highest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Shortage {
     pub cause: ShortageCause,

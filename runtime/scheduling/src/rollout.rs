@@ -30,10 +30,10 @@ pub struct RolloutMachine {
     pub rollout: Rollout,
     tests: [SequentialTest; 4],
     counted: VecDeque<JobId>,
-    /// Set once the stage's required number of jobs have started.
+    /// Set once enough jobs have started in this stage, while it waits for the open ones to finish.
     #[serde(default)]
     pub closing: Option<StageWait>,
-    /// Jobs submitted before this time have already been awaited.
+    /// Jobs submitted before this time were covered by an earlier `StageWait`.
     #[serde(default)]
     pub awaited_until: Timestamp,
     /// The number of scored jobs and the sum of their scores in thousandths, for the stable version and for the
@@ -47,7 +47,7 @@ pub struct RolloutMachine {
 pub struct StageWait {
     /// The time from which jobs that are still open count as failures.
     pub deadline: Timestamp,
-    /// The jobs that were open when the stage reached its required number, and are not counted yet.
+    /// The uncounted jobs that were open when the stage reached its required number of jobs.
     pub open: Vec<JobId>,
 }
 
@@ -109,7 +109,8 @@ impl RolloutMachine {
         matches!(rollout.stages.get(rollout.stage), Some(RolloutStage::Shadow(percent)) if rollout.is_active() && self.is_sampled(job_id, *percent))
     }
 
-    /// Returns whether a new job runs on the candidate, and its trial if it takes part in the tests.
+    /// Returns whether a new job runs on the candidate, and its `Trial` if it counts in the statistical
+    /// tests.
     pub fn assign(&self, job_id: JobId, tenant: &TenantId) -> (bool, Option<Trial>) {
         let Rollout {
             rollout_id,
@@ -123,7 +124,8 @@ impl RolloutMachine {
         let (is_candidate, stage) = match (stages.get(*stage).filter(|_| self.rollout.is_active()), first) {
             (None | Some(RolloutStage::Shadow(_)), _) => return (false, None),
             (Some(RolloutStage::Share(100)), _) => return (true, None),
-            // These tenants' jobs are not sampled, so they stay in the tenant stage.
+            // The jobs of listed tenants are not randomly sampled, so they always count towards the tenant
+            // stage.
             (_, Some(first)) => (true, first),
             (Some(RolloutStage::Share(percent)), None) => (self.is_sampled(job_id, *percent), *stage),
             (Some(RolloutStage::Tenants(_)), None) => (false, *stage),
@@ -143,7 +145,8 @@ impl RolloutMachine {
         if !rollout.is_active() || trial.rollout_id != rollout.rollout_id || self.counted.contains(&job_id) {
             return;
         }
-        // A node may already be promoting a pushed candidate.
+        // A pushed candidate cannot be rolled back at the last stage, because a node may already be promoting
+        // it.
         if rollout.is_at_end() && rollout.tenant.is_some() {
             return;
         }
@@ -154,8 +157,9 @@ impl RolloutMachine {
         let mut earlier = None;
         let share = match rollout.stages.get(trial.stage) {
             Some(RolloutStage::Share(percent)) => Some(f64::from(*percent) / 100.0),
-            // The tenant stage has no random control group. Pair each candidate job with an upper bound on the mean
-            // harm of those tenants' jobs from before the rollout.
+            // The tenant stage has no random control group. Instead, pair each candidate job with a synthetic
+            // control job, whose harm is an upper bound on the mean harm of those tenants' jobs before the
+            // rollout.
             _ if rollout.of_earlier.jobs >= Rollout::BASELINE_MIN => {
                 before = rollout.of_earlier;
                 earlier = Some(before);
@@ -231,8 +235,8 @@ impl RolloutMachine {
         rollout.stage_jobs >= rollout.stage_jobs_needed && !rollout.is_at_end() && !rollout.is_in_doubt()
     }
 
-    /// Starts waiting for a stage's open jobs if enough have started. `open` includes each job's submission time, and
-    /// `of_candidate` is the number that run on the candidate.
+    /// Starts waiting for a stage's open jobs if enough jobs have started. `open` lists them with their
+    /// submission times, and `of_candidate` is how many of them run on the candidate.
     pub fn close_stage(&mut self, open: &[(Timestamp, JobId)], of_candidate: usize, now: Timestamp) {
         let started = self.rollout.stage_jobs as usize + of_candidate;
         let is_due =
@@ -284,7 +288,8 @@ impl RolloutMachine {
     }
 }
 
-/// Returns the mean harm of `jobs` for one trigger, from 0 to 1.
+/// Returns the mean harm of `jobs` for one rollback trigger, from 0 to 1: the rate of failures, denials or
+/// rejections, or the excess cost.
 fn harm(trigger: RollbackTrigger, jobs: RolloutTally, before: RolloutTally, discount: f64) -> Option<f64> {
     let count = jobs.jobs.max(1) as f64;
     match trigger {
@@ -295,11 +300,11 @@ fn harm(trigger: RollbackTrigger, jobs: RolloutTally, before: RolloutTally, disc
     }
 }
 
-/// Returns a job's cost minus the typical value of its success, scaled to 0..1, or `None` until a success has had a
-/// cost.
+/// Returns a job's cost, minus the typical cost per success if it succeeded, scaled to 0..1. Returns `None`
+/// until `before` has both a success and a cost.
 ///
-/// A version's mean of this value is higher exactly when its cost per success is higher. Costs are in tokens if no
-/// model has a price.
+/// One version has a higher mean of this value than another exactly when its cost per success is higher.
+/// Costs are in tokens if no model has a price.
 fn excess_cost(job: RolloutTally, before: RolloutTally, discount: f64) -> Option<f64> {
     let (cost, total) = if before.usd_micro > 0 {
         (job.usd_micro, before.usd_micro)

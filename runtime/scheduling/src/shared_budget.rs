@@ -1,9 +1,10 @@
 //! Budgets shared by several nodes. Each node allocates a [`BudgetChunk`] from one [`SharedAccount`] row, and charges its calls
 //! against that chunk.
 //!
-//! Invariant: in every period, the account's spending plus all chunks is at most the limit. A chunk is not tied to a
-//! period, because its calls may end in the next one. As in the journals, spending is booked in the periods of the
-//! spending node's clock. A chunk must also fit the next period, which a node with a faster clock may have started.
+//! Invariant: in every period, the account's spending plus all chunks is at most the limit. A chunk is not
+//! tied to a period, because its calls may end in the next one. As in the journals, spending is booked in
+//! periods according to the spending node's clock. A chunk must also fit the next period, which may already
+//! have started on a node with a faster clock.
 //!
 //! A node syncs with the row in these steps:
 //!
@@ -14,8 +15,9 @@
 //! After a conflict or an unknown commit result, the node starts over. The row holds running totals, so a report that
 //! is sent twice counts once.
 //!
-//! The chunk of a departed node counts as spent, which makes the account an overestimate. A call is never rejected or
-//! reduced because of an estimate: it waits until no call is in flight, when the journals give the exact totals.
+//! The chunk of a departed node counts as spent, which makes the account an overestimate. A call is never
+//! rejected or reduced because of an estimate. Instead it waits until no call is in flight on any node, at
+//! which point the journals give the exact totals.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -114,12 +116,12 @@ impl SharedAccount {
 
 /// The journals' totals, together with the row that was read before them.
 ///
-/// A busy row changes faster than the journals can be read, so a node that reread them after each conflict would
-/// starve.
+/// A busy row changes faster than the journals can be read, so a node that reread the journals after each
+/// conflict would starve.
 #[derive(Debug, Clone)]
 pub struct JournalTotals {
     pub account: SharedAccount,
-    /// The time that selects the periods.
+    /// The time whose hour, day and month `sums` covers.
     pub at: Timestamp,
     /// The spending since the start of each period.
     pub sums: [Amount; 3],
@@ -195,12 +197,13 @@ impl SpendingView {
 pub struct BudgetChunk {
     node_id: NodeId,
     budget: PeriodLimits,
-    /// The total spent under a budget since the node started.
+    /// This node's total spending since it started, counted only while a budget applies.
     total: Amount,
     /// The hours with possibly unreported spending, each with the value of `total` at its end.
     log: Vec<(Timestamp, Amount)>,
     reserved: Amount,
-    /// The limit on `total + reserved`: the minimum of the stored limit and all limits proposed since.
+    /// The limit on `total + reserved`: the minimum of what the stored share and all shares proposed since
+    /// then allow.
     ceiling: Amount,
     /// The share that was last confirmed.
     stored: NodeShare,
@@ -333,7 +336,8 @@ impl BudgetChunk {
         self.ceiling = min_amount(self.ceiling, share.reported.plus(share.chunk));
         self.next_view = Some(view);
         self.ticks = 0;
-        // After an unconfirmed write, the visible row may not be durable yet.
+        // Skip the write only if no earlier one is unconfirmed, because the row that was read might then not
+        // be durable yet.
         if self.proposed.replace(share).is_none() && account == before && share == self.stored {
             self.confirm();
             return None;
@@ -427,7 +431,8 @@ impl BudgetChunk {
         }
     }
 
-    /// Allocates budget for each waiting call that fits entirely, so that two nodes never hold half a call each.
+    /// Allocates budget only for waiting calls that fit entirely, so that two nodes never block each other by
+    /// each holding part of what a call needs.
     fn allocate(
         &mut self,
         account: &mut SharedAccount,

@@ -84,7 +84,7 @@ pub struct KnowledgeBase {
     snapshots: SnapshotCache,
     trials: Trials,
     reporters: ReporterScreen,
-    /// The lessons due for renewal that were selected since the last tick, as (tenant, lesson).
+    /// The lessons that were selected since the last tick and are due for renewal, as (tenant, lesson).
     pending_renewals: BTreeSet<(u128, SignalId)>,
     /// The time of the last scan for notes that need renewal.
     renewed_at: u64,
@@ -100,8 +100,8 @@ impl KnowledgeBase {
         Self::from_store(FactStore::open(init))
     }
 
-    /// Returns a copy from which reports can be computed elsewhere. It shares signals and indexes with this base, and
-    /// can answer queries in `scope`.
+    /// Returns a copy from which reports can be computed without blocking this base. It shares signals and
+    /// indexes with this base, and can answer queries in `scope`.
     #[must_use]
     pub fn copy_for_reports(&mut self, scope: Option<&ScopePath>) -> Self {
         if let Some(scope) = scope {
@@ -167,7 +167,8 @@ impl KnowledgeBase {
         self.views.clear();
     }
 
-    /// Returns the facts that were removed since the last call, and removes them from the search. The first call starts the tracking.
+    /// Returns the facts that were removed since the last call, and drops them from the search index.
+    /// Removals are tracked only from the first call on.
     pub fn take_removed(&mut self) -> Vec<Fact> {
         let removed = self.store.replica.take_removed();
         let changed: BTreeSet<SignalId> = removed.iter().filter_map(indexed_signal).collect();
@@ -185,8 +186,8 @@ impl KnowledgeBase {
         claims.any(|claim| reader.serves(claim.author) || reader.may_see(claim.author, claim.share))
     }
 
-    /// Merges facts that come without version spans, for example from a file. An import never convicts an origin of
-    /// equivocation, because a file cannot prove who wrote a fact.
+    /// Merges facts that come without version spans, for example from a file. An import never marks an origin
+    /// as having equivocated (written conflicting facts), because a file cannot prove who wrote a fact.
     pub fn import(&mut self, facts: Vec<Fact>, now: u64) -> MergeReport {
         let spans = Vec::new();
         let received = self.receive(Delta { spans, facts }, now);
@@ -314,7 +315,7 @@ impl KnowledgeBase {
         self.learner().record_outcome(conclusion, now)
     }
 
-    /// Returns the track records of options, as a tenant sees them.
+    /// Returns the track record of each of `options`, as a tenant sees it.
     pub fn track_records(
         &mut self,
         tenant: u128,

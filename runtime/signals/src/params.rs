@@ -5,14 +5,15 @@
 //! `anthill-lab --experiment drift`. Lower thresholds lose fewer rounds after a change, but raise more false alarms
 //! while nothing changes.
 
-/// The tunable parameters. Nodes get equal results from equal facts only if the parameters used in reading them are
-/// equal.
+/// The tunable parameters. Two nodes derive the same beliefs from the same facts only if they use the same
+/// parameters.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Params {
-    /// Half-life of the slow sums. It should be 7 days, or the time for about 100 events per live strategy of a scope
-    /// if that is longer.
+    /// Half-life of the slowly decaying evidence sums. It should be 7 days, or the time in which a scope sees
+    /// about 100 events per live strategy if that is longer.
     pub slow_half_life_ms: u64,
-    /// Half-life of the fast sums, which detect drift. It should be 1/64 of the slow one, but span at least 24 events.
+    /// Half-life of the quickly decaying evidence sums, which detect drift. It should be 1/64 of the slow
+    /// one, but span at least 24 events.
     pub fast_half_life_ms: u64,
     /// Prior standard deviation of a signal's gain. Values from 0.1 to 0.4 behave almost the same.
     pub prior_sd: f64,
@@ -25,20 +26,20 @@ pub struct Params {
     pub draw_unheard_runs: f64,
     /// Weight of the parent scope's posterior, in runs, until the evidence shows how much sibling scopes differ.
     pub backoff_runs: f64,
-    /// The z-score between the fast and slow means above which an origin votes for a new regime. It reached 3.5 in one
-    /// of 40 simulations of 100 000 tasks without any change. All nodes see the same runs, so the quorum does not
-    /// prevent such a false alarm.
+    /// The z-score of the difference between the fast and slow means above which an origin votes for a new
+    /// regime. Without any real change, the score reached 3.5 in one of 40 simulations of 100 000 tasks. All
+    /// nodes see the same runs, so the quorum does not prevent such a false alarm.
     pub drift_z: f64,
-    /// The z-score needed to second another origin's vote.
+    /// The z-score at which an origin joins a vote that another origin has started.
     pub drift_second_z: f64,
     /// The z-score needed to start a vote if a sibling signal has recently drifted.
     pub drift_sibling_z: f64,
     /// The z-score needed to start a vote for a new regime while the drift alarm is raised; see [`Self::alarm_z`].
     pub drift_alarm_z: f64,
-    /// The combined z-score of the shortfall in several scopes that raises the drift alarm.
+    /// The z-score of the drop in outcomes, combined over several scopes, that raises the drift alarm.
     pub alarm_z: f64,
-    /// The combined z-score of the shortfall of a drifted signal's siblings that triggers a vote that the whole scope
-    /// has changed.
+    /// The z-score of the drop in outcomes, combined over a drifted signal's siblings, that triggers a vote
+    /// that the whole scope has changed.
     pub turn_z: f64,
     /// Minimum number of earlier runs for each drift test, and of recent runs for the test of a single signal.
     pub drift_runs_min: f64,
@@ -54,7 +55,7 @@ pub struct Params {
     pub weight_same_family: f64,
     /// Weight of evidence from another model family.
     pub weight_other_family: f64,
-    /// Lower limit on the cap for remote evidence, in runs.
+    /// The lowest value, in runs, at which the weight of other nodes' evidence may be capped.
     pub remote_cap_min: f64,
     /// Maximum number of signals per run.
     pub slots_max: u32,

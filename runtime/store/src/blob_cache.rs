@@ -1,8 +1,8 @@
 //! An in-memory cache of recently written blobs.
 //!
-//! A job usually reads next what it has just produced: a critic reads the report, and a writer the findings. A cache
-//! hit avoids a thread switch, a query and decompression. Only durable blobs are cached, and the oldest is evicted
-//! first.
+//! A job usually reads a blob soon after producing it: a critic reads the report, and a writer reads the
+//! findings. A cache hit avoids a thread switch, a query and decompression. Only durable blobs are cached,
+//! and the oldest is evicted first.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -9,7 +9,8 @@ use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::store::StoreError;
 use anthill_contracts::stored;
 
-/// Maximum size of a frame's body, in bytes. This is many times the size of a plan with the longest allowed list.
+/// Maximum size of a frame's body, in bytes. This is many times the size of a plan whose item list has the
+/// maximum length.
 pub(crate) const BODY_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Encodes the body of a frame.
@@ -56,8 +57,7 @@ pub fn decode_events(body: &[u8]) -> Result<Vec<JobEvent>, StoreError> {
     Ok(events)
 }
 
-/// Fills in the provider of a paused job. Format 1 has it only in the `detail` text, as worded by the releases that
-/// wrote that format.
+/// Fills in the provider of a paused job by parsing the `detail` text, the only place where format 1 has it.
 fn upgrade_format_1(event: &mut JobEvent) {
     if let JobEvent::JobPaused {
         reason: ReasonCode::ModelError,

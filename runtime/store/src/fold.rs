@@ -51,8 +51,8 @@ pub struct JobFold {
     /// One element for each ledger entry.
     calls: Vec<CallMetadata>,
     pending_replies: PendingReplies,
-    /// The warning that a `map` node reads a table file in chunks instead of by row. Only the first such file is
-    /// reported.
+    /// A warning that a `map` node reads a table file in chunks instead of by row. Only the first such file
+    /// is reported.
     chunk_warning: Option<String>,
 }
 
@@ -304,7 +304,8 @@ impl JobFold {
         }
     }
 
-    /// Returns the node under which a task is listed. Only planning, applying a patch and compensation have tasks without one.
+    /// Returns the name of the plan node under which a task is listed. Tasks for planning, applying a patch
+    /// and compensation have no node, and get a fixed name.
     fn node_name(&self, task_id: TaskId) -> String {
         match self.state.node_of(task_id) {
             Some((_, node)) => node.id.clone(),
@@ -369,7 +370,8 @@ impl JobFold {
             }
             JobEvent::StepAsked { step_id, .. } => self.mark_request_sent(step_id, at, delta),
             JobEvent::BudgetReleased { step_id, .. } => self.release_reservation(step_id, delta),
-            // The reserved amount remains charged. Older versions did not journal that the request was sent.
+            // The reservation stays charged as an unknown cost. Mark the request as sent, which older
+            // versions did not journal.
             JobEvent::StepLost { step_id, .. } => {
                 self.mark_request_sent(step_id, at, delta);
                 if let Some((amount, asked)) = self.reservations.remove(&step_id) {
@@ -513,7 +515,7 @@ impl JobFold {
             job_id: self.state.job_id,
             task_id: self.state.tasks.id_at(position),
             output: task.output?,
-            // Reused work saves what it originally cost.
+            // For reused work, the memo has the cost of the original run.
             cost: task.reused.as_ref().map_or(task.spent, |reuse| reuse.saved),
             score: task.score,
         };

@@ -1,10 +1,10 @@
 //! Storage: the logic that all engines share, and the `SQLite` engine for journals, blobs, projections, knowledge and
 //! control data.
 //!
-//! [`journal`] decides without I/O who may append and how frames are chained, and the simulator runs the same code. A
-//! writer thread commits appends in groups, and stops at the first failed write. [`fold`] computes the projections,
-//! which live in a separate file that may be deleted. Updating them within the append would halve the write rate, and
-//! tie their format to the journal's.
+//! [`journal`] decides without I/O who may append and how frames are chained, and the simulator runs the same
+//! code. A writer thread commits appends in groups, and stops at the first failed write. [`fold`] computes
+//! the projections, which live in a separate file that may be deleted. Updating them in the append's
+//! transaction would halve the write rate, and tie their format to the journal's.
 //!
 //! This crate may depend on `contracts`, `text`, `otp` and `endpoint`.
 

@@ -73,8 +73,8 @@ pub fn describe() {
     init_to_zero();
 }
 
-/// Initializes the metrics. A counter that first appears with its first event shows no increase, so its alert would not
-/// fire.
+/// Registers the metrics at zero. A counter that first appears with its first event shows no increase, so its
+/// alert would not fire.
 fn init_to_zero() {
     for name in [FRAMES, PROJECTED, REMOVED_JOBS, REMOVED_BYTES] {
         counter!(name).increment(0);

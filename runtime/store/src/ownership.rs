@@ -26,7 +26,8 @@ pub struct CoordinatorTables {
     commands: Vec<ClusterCommand>,
 }
 
-/// An index of one tenant's jobs, so that a claim can skip a tenant at its limit without scanning them.
+/// An index of one tenant's jobs, so that a claim can skip a tenant that is at its limit without scanning its
+/// jobs.
 #[derive(Debug, Clone, Default)]
 struct TenantIndex {
     owned: BTreeSet<JobId>,
@@ -46,7 +47,8 @@ impl TenantIndex {
     }
 }
 
-/// Normalizes the rows of an `assign` for storage: keeps the last row of each job, sorted by job ID.
+/// Normalizes the rows passed to `assign` for storage: keeps the last row of each job, sorted by job ID. A
+/// row with an owner gets `node_id` as its owner and no wake time.
 pub fn normalized(node_id: NodeId, rows: Vec<Assignment>) -> Vec<Assignment> {
     let rows = rows.into_iter().map(|mut row| {
         if row.owner.is_some() {
@@ -251,7 +253,7 @@ impl CoordinatorTables {
         found.cloned().collect()
     }
 
-    /// Stores the first reply to a command.
+    /// Stores the reply to a command, unless it already has one.
     pub fn reply(&mut self, id: CommandId, reply: Vec<u8>) {
         if let Some(command) = self.commands.iter_mut().find(|command| command.id == id) {
             command.reply.get_or_insert(reply);

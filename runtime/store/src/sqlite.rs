@@ -232,7 +232,8 @@ impl SqliteStore {
         Ok(damage)
     }
 
-    /// Whether the store is large, was closed without known damage, and its journal has not changed since.
+    /// Whether the store was opened with a valid clean-shutdown marker: it is large, was closed without known
+    /// damage, and its journal has not changed since.
     pub fn was_closed_cleanly(&self) -> bool {
         self.writable.as_ref().is_some_and(|owner| owner.was_clean)
     }
@@ -577,7 +578,8 @@ impl BlobStore for SqliteStore {
     fn sweep(&self) -> BoxFuture<'_, Result<ReclaimedStorage, StoreError>> {
         Box::pin(async move {
             let owner = self.writable()?;
-            // Of two concurrent sweeps, each would treat the blobs that the other has listed as referenced.
+            // Sweeps must not overlap: each would treat the blobs that the other has listed as still
+            // referenced.
             let _turn = owner.sweep_lock.lock().await;
             let mut sweep = self.open_sweep().await?;
             loop {

@@ -37,13 +37,14 @@ const ARCHIVE_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 /// Maximum size of one file, in bytes. By default, jobs do not read larger files.
 const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// Maximum number of concurrent uploads. Each holds an open file, and finally a thread.
+/// Maximum number of concurrent uploads. Each holds an open file, and also a thread in its last stage.
 const UPLOADS_MAX: usize = 16;
 
 /// Maximum number of concurrent uploads per tenant, so that one tenant's slow clients cannot block the others.
 const UPLOADS_PER_TENANT_MAX: usize = 4;
 
-/// Number of files that are synced concurrently. Eight take a twelfth of the sequential time, and more gain nothing.
+/// Number of files that are synced concurrently. With eight, syncing takes a twelfth of the sequential time.
+/// More gain nothing.
 const SYNC_THREADS: usize = 8;
 
 /// The directory for incomplete uploads. It is not a valid tenant name.
@@ -65,8 +66,9 @@ pub struct UploadFolder {
     sizes: Mutex<BTreeMap<TenantId, Arc<Mutex<SizesByPath>>>>,
 }
 
-/// Held while an upload is marked as used or removed, so that one just given to a job is not removed. The lock is
-/// process-wide, because jobs open their inputs by path, without the daemon's [`UploadFolder`].
+/// Held while an upload is marked as used or removed, so that an upload that was just given to a job is not
+/// removed. The lock is process-wide, because jobs open their inputs by path, without the daemon's
+/// [`UploadFolder`].
 static LAST_USE_LOCK: Mutex<()> = Mutex::new(());
 
 /// Sizes of uploads and bundles in bytes, by path.
@@ -109,8 +111,8 @@ impl UploadFolder {
         self.root.canonicalize().is_ok_and(|root| path.starts_with(root))
     }
 
-    /// Returns the current location of a missing path in a tenant's upload, after the data was moved or restored to
-    /// `dir`. Blocks on disk I/O.
+    /// If `path`, which is in a tenant's upload, does not exist because the data directory was moved or
+    /// restored to `dir`, returns its new location. Blocks on disk I/O.
     pub fn relocated(dir: &Path, tenant: &TenantId, path: &Path) -> Option<PathBuf> {
         if path.exists() {
             return None;
@@ -384,7 +386,7 @@ impl UnpackedFiles {
                 return Ok(());
             };
             unpacked.write_file(first, content, root)?;
-            // These are copies, because not every file system has hard links.
+            // Copy the file for its other names, because not every file system has hard links.
             others.iter().try_for_each(|name| {
                 let mut original =
                     File::open(root.join(first)).map_err(|error| entry_error(first, &error))?;
@@ -436,7 +438,7 @@ impl UnpackedFiles {
     }
 }
 
-/// Whether a directory is named like an upload, by a digest.
+/// Whether a directory's name is a digest, as an upload's is.
 fn is_upload(folder: &Path) -> bool {
     folder.file_name().and_then(UploadFolder::digest_of).is_some()
 }
@@ -459,8 +461,8 @@ fn sync(paths: &[PathBuf]) -> Result<(), StoreError> {
     })
 }
 
-/// Converts an I/O error for an archive entry. The whole directory comes from one archive, so a name conflict means
-/// that the archive is invalid.
+/// Converts an I/O error from unpacking an archive entry. The whole directory comes from one archive, so a
+/// name conflict means that the archive is invalid.
 fn entry_error(name: &Path, error: &io::Error) -> StoreError {
     match error.kind() {
         io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory | io::ErrorKind::IsADirectory => {

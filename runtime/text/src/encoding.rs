@@ -108,7 +108,8 @@ pub const fn is_self_synchronizing(encoding: Encoding) -> bool {
     )
 }
 
-/// Whether `bytes` decode to `text` in any of these encodings. A check uses this when it rereads a file.
+/// Whether `bytes` decode to `text` in any of these encodings. The quotation check uses this to compare a
+/// quotation with the file's bytes.
 pub fn decodes_to(bytes: &[u8], text: &str, encodings: &[Encoding]) -> bool {
     encodings
         .iter()

@@ -1,8 +1,8 @@
 //! Lenient matching of file names.
 //!
-//! Models often alter a file name: they compose characters that are decomposed on disk, add `./` or quotation marks,
-//! use the other slash, or change the case. A name resolves to a listed one if exactly one matches. The strictest
-//! comparison with a match decides, and an ambiguous name resolves to nothing.
+//! Models often alter a file name: they compose characters that are decomposed on disk, add `./` or quotation
+//! marks, use the other slash, or change the case. Comparisons are tried from strictest to loosest, and the
+//! first with any match decides. If it matches several listed names, the name resolves to nothing.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;

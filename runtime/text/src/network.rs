@@ -83,7 +83,7 @@ impl NetworkRules {
         }
     }
 
-    /// Like [`page_url::refusal`], but allows plain `http` for a listed name.
+    /// Like `page_url::rejection_reason`, but allows plain `http` for a listed name.
     pub fn refusal(&self, url: &Url, hosts: &[String]) -> Option<String> {
         let Some(name) = url.domain().filter(|_| url.scheme() == "http") else {
             return page_url::refusal(url, hosts);
@@ -94,14 +94,14 @@ impl NetworkRules {
             ));
         }
         let mut encrypted = url.clone();
-        // Neither can fail for a URL with a host.
+        // Neither setter can fail for a URL with a host.
         let _ = encrypted
             .set_scheme("https")
             .and_then(|()| encrypted.set_port(url.port_or_known_default()));
         page_url::refusal(&encrypted, hosts)
     }
 
-    /// Like [`Self::refusal`], with the URL's own host and port as the only allowed host.
+    /// Like `Self::rejection_reason`, with the URL's own host and port as the only allowed host.
     pub fn refusal_of_endpoint(&self, url: &Url) -> Option<String> {
         self.refusal(
             url,

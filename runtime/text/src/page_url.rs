@@ -232,7 +232,7 @@ const fn is_public_v4(address: Ipv4Addr) -> bool {
         address.octets(),
         [0 | 10 | 127 | 224..=255, ..]
             | [100, 64..=127, ..]
-            // One cloud uses this address for what others serve at 169.254.169.254.
+            // Azure's platform address, which is as sensitive as the metadata service at 169.254.169.254.
             | [168, 63, 129, 16]
             | [169, 254, ..]
             | [172, 16..=31, ..]

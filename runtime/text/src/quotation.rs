@@ -99,7 +99,7 @@ impl<'a> Quotation<'a> {
         self.chars.len()
     }
 
-    /// Always returns `false`.
+    /// Always returns `false`, because a quotation has a minimum length.
     pub const fn is_empty(&self) -> bool {
         self.chars.is_empty()
     }

@@ -92,8 +92,8 @@ impl Redactor {
             return Self::default();
         }
         let names = forms.values().map(|name| format!("[{name}]")).collect();
-        // A redactor is built for every program that starts, and the faster automaton takes longer to build than most
-        // programs run.
+        // Use the NFA: a redactor is built for every program that starts, and building the faster DFA takes
+        // longer than most programs run.
         let kind = Some(AhoCorasickKind::ContiguousNFA);
         let forms = AhoCorasick::builder().kind(kind).build(forms.keys());
         Self {
@@ -193,7 +193,8 @@ impl Redactor {
             // Treat a bare number as plain text.
             return None;
         }
-        // A secret that is itself JSON spans several strings, so replace it with a single one.
+        // A secret that is itself JSON spans several strings, so first replace all of it with one JSON
+        // string.
         let text = text.as_bytes();
         let is_more = |found: &&SecretMatch| has_unescaped_quote(&text[found.range.clone()]);
         let is_changed = found.iter().any(|found| is_more(&found));
@@ -289,8 +290,8 @@ fn find_forms(
     apart
 }
 
-/// Appends a match to a list of matches that end no later. Overlapping ones are merged under the name of the longest,
-/// because a remainder of one secret could reveal the rest.
+/// Appends a match to a list in which none ends after it. Overlapping matches are merged under the name of
+/// the longest, so that no part of either secret stays visible.
 fn push_merged(apart: &mut Vec<SecretMatch>, mut new: SecretMatch) {
     while let Some(last) = apart.pop_if(|last| last.range.end > new.range.start) {
         if last.range.len() > new.range.len() {

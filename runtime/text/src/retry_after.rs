@@ -4,7 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anthill_contracts::ports::clock::Timestamp;
 
-/// A larger rate limit reset value is a Unix timestamp, not a delay.
+/// Maximum rate limit reset value that is read as a delay. A larger one is a Unix timestamp.
 const RESET_SECONDS_MAX: f64 = 1e9;
 
 /// Returns the delay that `Retry-After` requests, in any of its common forms. `header` looks up a header's value.

@@ -11,7 +11,8 @@ use crate::script;
 /// Minimum number of characters after which a space ends a sentence in a script without full stops.
 const SPACED_CHARS_MIN: usize = 60;
 
-/// Maximum run of non-alphanumeric characters that is segmented as a unit. A longer run ends no sentence.
+/// Maximum length of a run of non-alphanumeric characters that is passed to the segmenter in one piece.
+/// Longer runs are split.
 const SYMBOL_RUN_MAX: usize = 32;
 
 /// Maximum length of a known abbreviation in bytes, including any leading punctuation.

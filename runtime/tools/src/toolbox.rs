@@ -148,11 +148,11 @@ impl Toolbox for StandardToolbox {
 
     fn run(&self, context: ToolContext, call: ToolCall) -> BoxFuture<'_, ToolOutput> {
         async move {
-            // Bundle-defined tools take precedence, so a job that started with one still uses it if the node now has a
-            // built-in tool of that name.
+            // Bundle-defined tools take precedence, so that a job keeps using its own tool even if an upgrade
+            // adds a built-in tool of that name.
             if let (Some(tool), Some(own)) = (context.own.tools.get(&call.tool), &self.bundle_tools) {
                 let output = own.run(&context, tool, &call).await;
-                // Use one label for all of them, because their names have unlimited cardinality.
+                // Use one label for all bundle-defined tools, because their names have unlimited cardinality.
                 record_call("of_bundle", if output.ok { "ok" } else { "refused" });
                 return output;
             }

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 const REMOVED: &str = "[A message was removed here after the model's provider rejected a request.]";
 const HIDDEN: &str = "[A message is hidden here, because the model's provider may reject it.]";
 
-/// The numbers of consecutive rejections after which prompts omit, respectively: the call arguments of the rejected
-/// turns; answered turns; and the notes, reminder texts and summary.
+/// The number of consecutive rejections after which prompts omit the call arguments of the rejected turns.
+/// The next two constants do the same for answered turns, and for the notes, reminder texts and summary.
 const HIDE_ARGUMENTS_AFTER: usize = 2;
 const HIDE_TURNS_AFTER: usize = 3;
 const HIDE_RECORDS_AFTER: usize = 4;
@@ -35,7 +35,8 @@ impl FilterState {
         *self == Self::default()
     }
 
-    /// Hides suspect content in a job's context. No turns are hidden from a summary, because it replaces them.
+    /// Hides suspect content in a job's context. A summary job still sees all turns, because its summary
+    /// replaces them.
     pub(super) fn apply(&self, context: &mut TurnContext, is_turn: bool) {
         let hides_all = is_turn && self.rejections >= HIDE_RECORDS_AFTER;
         let is_suspect = |text: &str| hides_all || self.suspects.contains(&Digest::of(text.as_bytes()));
@@ -77,7 +78,7 @@ impl FilterState {
     }
 }
 
-/// Restores the reminder texts that were hidden from a turn in the reminders that it returned.
+/// Restores the original text of each reminder in `after` that was hidden from the turn.
 pub(super) fn restore_reminders(
     mut after: BTreeMap<String, Reminder>,
     before: &TurnContext,

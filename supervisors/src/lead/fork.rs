@@ -71,7 +71,8 @@ impl ForkParent {
         }
         let mut live = at.map(|at| dependents(&job, at)).unwrap_or_default();
         if job.table().is_some() && !job.has_batches() {
-            // These rows run live, because their recorded steps start with a failed run.
+            // Rows that failed or were retried run live, because their recorded steps start with a failed
+            // run.
             live.extend(
                 job.tasks
                     .iter()

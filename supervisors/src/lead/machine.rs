@@ -237,8 +237,9 @@ impl<B: MutantConfig> Lead<B> {
         self.journal.inheritance = inheritance;
     }
 
-    /// Whether a task may reuse the work of earlier jobs and offer its own to later ones. A shadow never may, because
-    /// it must be measured and stay hidden. A fork's task may only if the parent's task was reused.
+    /// Whether a task may reuse the work of earlier jobs and offer its own to later ones. A shadow never may,
+    /// because its own work must be measured and stay hidden. A fork's task may only if its counterpart in
+    /// the parent reused earlier work.
     pub fn shares_work(&self, task_id: TaskId) -> bool {
         let job = &self.journal.job;
         !job.job_id.is_shadow() && (job.fork().is_none() || self.journal.inheritance.was_reused(task_id))
@@ -434,7 +435,8 @@ impl<B: MutantConfig> Lead<B> {
         self.journal.charge_lost_calls(None);
         self.release_cancelled();
         if self.journal.job.job_id.is_child() {
-            // The open reservations may come from an earlier, larger grant.
+            // Release the open reservations, because they may have been made under an earlier, larger grant
+            // from the parent.
             self.journal.release_all_tasks();
         }
         if let Some(limits) = topup {
@@ -580,7 +582,7 @@ impl<B: MutantConfig> Lead<B> {
                     }
                 }
                 self.supervise_children(cx);
-                // The result may cite a text that is not stored yet.
+                // Do not finish during a listing, because the result may cite a text that is not stored yet.
                 if !self.inputs.is_listing_requested {
                     self.finish_if_complete(cx);
                 }

@@ -39,7 +39,8 @@ const CLIENT_WAIT: Duration = Duration::from_secs(30);
 #[derive(Clone, Default)]
 pub(super) struct PlainCalls {
     unclaimed: Arc<DashMap<JobId, CallClaim>>,
-    /// These tasks must not hold a clone of this struct.
+    /// The tasks that run the calls. They must not hold a clone of this struct, or dropping the node would
+    /// not abort them.
     tasks: Arc<Mutex<JoinSet<()>>>,
 }
 
@@ -61,7 +62,7 @@ impl CallClaim {
         deltas: DeltaSink,
     ) -> impl Future<Output = Result<AskReply, UserError>> + Send + 'static {
         let (replied, reply) = oneshot::channel();
-        // If the run has ended, this drops the reply sender.
+        // If the run has ended, this drops the reply sender, so the future returns an error.
         drop(self.0.send(CallClient {
             question,
             deltas,
@@ -200,7 +201,7 @@ impl CallRun {
             stopped: Box::pin(async move {
                 tokio::select! {
                     () = slot.stopped() => {}
-                    // The node's supervision tree is gone.
+                    // The run ends from outside only if the node's supervision tree is gone.
                     _ = run.wait_end() => {}
                 }
             }),

@@ -24,8 +24,8 @@ impl Node {
         self.services.turn_host.get_or_init(|| host);
     }
 
-    /// Sets the source from which turns read their conversation's writes. A service that writes conversations replaces
-    /// it with its own handle, because each handle has its own cache.
+    /// Sets the source from which turns read their conversation's writes. A service that writes conversations
+    /// replaces the source with its own handle, because each handle has a separate cache.
     pub fn offer_turn_writes(&self, source: TurnWritesSource) {
         self.services.turn_writes.send_replace(Some(source));
     }

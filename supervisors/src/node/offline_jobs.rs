@@ -160,7 +160,7 @@ pub(super) async fn record_request(
     }
     let is_open = !job.status.is_terminal();
     if !is_open {
-        // A job that has ended gets no new lead.
+        // Drop the `LeadChanged` event, because a job that has ended gets no new lead.
         events.remove(0);
     }
     events.extend(is_open.then(|| JobEvent::JobPaused {

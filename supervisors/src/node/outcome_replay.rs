@@ -1,10 +1,10 @@
 //! Reports an earlier process's unacknowledged run outcomes to the knowledge actor when the data directory is reopened.
 //!
-//! A lead gives up if the knowledge actor is unavailable for a few seconds, and a process can die before it has
-//! reported everything. If the job has ended, no later lead reports the rest. The knowledge actor's open receipts
-//! identify the missing reports, and the journals supply their content. A finished job's journal needs no marker,
-//! because a reported receipt is no longer open. The journals are not scanned instead, because there are more of them
-//! and most have nothing to report.
+//! A lead gives up if the knowledge actor is unavailable for a few seconds, and a process can die before it
+//! has reported everything. If the job has ended, no later lead reports the rest. The knowledge actor's open
+//! receipts identify the missing reports, and the journals supply their content. A finished job's journal
+//! needs no marker, because a reported receipt is no longer open. Scanning the journals instead would be
+//! slower, because there are more of them and most have nothing to report.
 //!
 //! The replay runs concurrently with this process's jobs, newest first and within limits. Whatever remains is found on
 //! the next start.
@@ -37,7 +37,8 @@ const JOBS_MAX: usize = 64;
 /// The replay stops until the next start once this many reports have failed.
 const DROPPED_MAX: u32 = 3;
 
-/// The time for which a stopping node waits for the replay. A short job may end before its predecessors are reported.
+/// The time for which a stopping node waits for the replay. A process that runs one short job may otherwise
+/// exit before the earlier jobs are reported.
 const END_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The background task that replays outcomes. It is aborted when the last clone of its node is dropped.

@@ -170,7 +170,8 @@ fn check_receipts(verdict: &JobVerdict, receipts: usize) -> Result<(), UserError
     Ok(())
 }
 
-/// Completes a verdict's `terms` with its job's version and sharing settings. Fails if the job may not teach.
+/// Completes a verdict's `terms` with its job's version and sharing settings. Fails for a fork, or if the
+/// verdict has a lesson but the job may not add lessons.
 async fn teaching_terms(
     store: &dyn Store,
     job_id: JobId,

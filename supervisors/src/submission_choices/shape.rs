@@ -82,7 +82,8 @@ impl Chooser<'_> {
             let Some(mut plan) = plan_of(name, &job.bundle) else {
                 continue;
             };
-            // The attempts of a width always run their checks, so a plan that skipped them would win unfairly.
+            // Enable checks in every option. The attempts of a `width` node always run them, so a plan that
+            // skipped them would win unfairly.
             for node in &mut plan.nodes {
                 let role = node.role.as_ref().and_then(|role| job.bundle.role(role));
                 Arc::make_mut(node).review |= role.is_some_and(|role| role.has_verifier());

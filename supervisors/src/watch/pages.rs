@@ -95,7 +95,7 @@ impl FramePageCache {
             return Ok(found);
         }
         let _turn = self.read_lock.lock().await;
-        // The previous lock holder may have read it.
+        // The previous lock holder may have read this page.
         if let Some(found) = self.find(from_seq) {
             return Ok(found);
         }

@@ -1,8 +1,8 @@
 //! Cluster-wide budgets: this node's [chunks](anthill_scheduling::shared_budget), and the task that synchronizes them with the
 //! account rows.
 //!
-//! Calls never query the store. A call that does not fit its chunk waits for the task, so an outage delays calls but
-//! does not reject them.
+//! Calls never query the store. A call that does not fit its chunk waits for that background task, so a
+//! database outage delays calls but does not reject them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -249,7 +249,7 @@ impl Chunks {
         Ok(())
     }
 
-    /// Reads a row's version and account, and settles the chunks of departed nodes in the returned account.
+    /// Reads an account row and returns its version and contents, with the chunks of departed nodes settled.
     async fn read(&self, name: &str) -> Result<(u64, SharedAccount), StoreError> {
         let Some(row) = self
             .store

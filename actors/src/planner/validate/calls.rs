@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::quoted;
 
-/// Returns the problems with a call's arguments, each as the end of a sentence.
+/// Returns the problems with a call's arguments, each as a phrase for the caller to embed in a sentence.
 pub(super) fn violations(node: &PlanNode, tool: &ToolSpec) -> Vec<String> {
     let is_taken = |name: &str| node.take.contains_key(name);
     let is_there = |name: &str| is_taken(name) || node.given.contains_key(name);

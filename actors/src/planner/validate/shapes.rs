@@ -173,7 +173,7 @@ fn check_debate(debate: &Debate) -> Result<(), ShapeViolation> {
     )
 }
 
-/// Checks a role that takes part as a speaker or judge against the node's main role, `own`.
+/// Checks that the role of a speaker or judge is compatible with the node's main role, `own`.
 fn check_role(name: &str, node: &PlanNode, own: &RoleSpec, roles: &Roles) -> Result<(), ShapeViolation> {
     let all = &roles.bundle().roles;
     let Some(role) = all.get(name).filter(|role| is_worker_role(role)) else {

@@ -1,4 +1,5 @@
-//! One reply as a UI message stream of the AI SDK. Its client has no cursor, so each stream has the whole reply.
+//! Encodes one reply as an AI SDK UI message stream. The SDK's client cannot resume from a cursor, so each
+//! stream contains the whole reply.
 
 use anthill_contracts::job::status::JobStatus;
 use anthill_contracts::ports::conversations::{
@@ -14,7 +15,8 @@ pub(super) fn reply_id(to: u64) -> String {
     format!("reply-{to}")
 }
 
-/// Returns the stream of the reply to the message `to`, built from the updates that follow it.
+/// Returns a response that streams the reply to the message whose `seq` is `to`, built from the updates after
+/// that message.
 pub(super) fn response(
     updates: ConversationUpdates,
     to: u64,

@@ -23,7 +23,7 @@ const DOCUMENT_BYTES_MAX: usize = 256 * 1024;
 /// The timeout for fetching the discovery document and the keys together. Other requests get twice as long.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The maximum length at which a provider's error is shown.
+/// The maximum number of characters shown from a provider's error.
 const ERROR_CHARS_MAX: usize = 400;
 
 /// The characters that a form escapes.
@@ -227,7 +227,8 @@ fn client(issuer: &Url) -> Result<Client, String> {
         .user_agent(concat!("anthill/", env!("CARGO_PKG_VERSION")))
         .redirect(Policy::none());
     if issuer.scheme() == "http" {
-        // A proxy cannot reach this machine's local servers, and loading certificates reads many files.
+        // Plain HTTP is only for loopback addresses, which a proxy cannot reach. Also skip loading
+        // certificates, which reads many files.
         builder = builder.no_proxy().tls_certs_only([]);
     }
     builder

@@ -114,7 +114,7 @@ impl MaintenanceControl for OperationsClient {
                 if told.round.is_none() {
                     return Ok(told);
                 }
-                // The collection outlasts one request, so poll for the same round again.
+                // The garbage collection is still running, so poll the same round again.
                 request.round = told.round;
             }
         })

@@ -289,8 +289,8 @@ impl DaemonTransport {
         }
     }
 
-    /// Rejects a job name that no daemon would have accepted. Local files and directories are named after jobs, so
-    /// another server could otherwise direct them anywhere.
+    /// Rejects a job name that no daemon would have accepted. Local files and directories are named after
+    /// jobs, so a malicious server could otherwise make the client write to any path.
     pub(super) fn check_name(&self, name: &str) -> Result<(), UserError> {
         if is_name(name) {
             return Ok(());

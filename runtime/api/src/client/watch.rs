@@ -46,7 +46,7 @@ pub(super) async fn updates(
         retry_delay: RETRY_DELAY_MIN,
     };
     match watch.connect().await {
-        // The stream retries transient errors.
+        // Ignore a transient error here: the stream reconnects when it is first polled.
         Err(problem) if is_transient(&problem) => {}
         connected => connected?,
     }
@@ -68,7 +68,7 @@ struct RemoteJobWatcher {
     /// The reason why the job is delayed, if one was reported since the last frame.
     delay: Option<Delay>,
     stream: Option<WatchStream>,
-    /// The delay before the next connection. Any event other than a delay notice resets it.
+    /// The backoff before the next connection attempt. Any event other than a `Delay` notice resets it.
     retry_delay: Duration,
 }
 

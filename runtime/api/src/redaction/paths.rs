@@ -15,7 +15,7 @@ const INPUTS_ERROR_PREFIX: &str = "no readable document in ";
 pub(super) enum TextOrigin {
     /// A user, a document or a model. Only private paths that are too distinctive to occur by chance are replaced.
     User,
-    /// The daemon. All private paths are replaced, as are the inputs that its errors name.
+    /// The daemon. All private paths are replaced, and so are the paths of job inputs in its error messages.
     Daemon,
     /// The daemon, reporting on its machine. Every absolute path is replaced.
     Machine,

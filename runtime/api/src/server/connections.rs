@@ -1,11 +1,11 @@
 //! Listeners, the connection limit, and the eviction of connections at that limit.
 //!
-//! A connection costs its client almost nothing, and one that sends an occasional byte holds its slot until it times
-//! out. At the limit, the oldest unauthenticated connection is therefore closed. A caller with a key is authenticated
-//! as soon as its request arrives, so it gets a slot however many others there are. If all connections are
-//! authenticated, the idle ones are closed, because one tenant's programs could otherwise lock out the others with
-//! rarely used connections. The new connection is rejected only if all others are busy. Always rejecting it would let a
-//! few hundred silent clients lock out every caller.
+//! A connection costs its client almost nothing, and one that sends an occasional byte holds its slot until
+//! it times out. If new connections were always rejected at the limit, a few hundred such clients could lock
+//! out every caller. The oldest unauthenticated connection is closed instead. A caller with a key is
+//! authenticated as soon as its request arrives, so these clients cannot displace it. If all connections are
+//! authenticated, the idle ones are closed, so that one tenant cannot lock out the others. The new connection
+//! is rejected only if all others are busy.
 
 use std::collections::VecDeque;
 use std::io;
@@ -208,8 +208,8 @@ pub(super) struct ConnectionAcceptor {
 }
 
 impl ConnectionAcceptor {
-    /// Accepts connections until the server stops, and then waits for the open ones. The listener stays in `place`
-    /// meanwhile, so that it survives a restart of this task.
+    /// Accepts connections until the server stops, and then waits for the open ones. The listener is borrowed
+    /// from `place` rather than taken, so that it survives a restart of this task.
     pub(super) async fn accept_all(mut self, place: Arc<Mutex<Option<Listener>>>) {
         let mut place = place.lock().await;
         let Some(listener) = &*place else { return };

@@ -1,4 +1,5 @@
-//! Admits browsers to `/v1/chat` by their tokens and origins. Such a token is valid for no other route.
+//! Authenticates browsers on `/v1/chat` by their end-user token and origin. These tokens are valid for no
+//! other route.
 
 use std::sync::Arc;
 
@@ -36,8 +37,8 @@ struct EndUserAdmission {
     server: Authentication,
     rate_limiter: ReloadableRateLimiter,
     per_user: TenantSemaphores<Digest>,
-    /// The part of each tenant's concurrent requests that browsers may use. The rest is reserved for its API keys,
-    /// which approve the calls that browsers wait for.
+    /// The share of each tenant's concurrent requests that browsers may use. The rest is reserved for callers
+    /// with API keys, who must still be able to approve the tool calls that browsers are waiting for.
     browser_share: TenantSemaphores,
 }
 
@@ -95,7 +96,7 @@ async fn admit(
     }
     let tenant = grant.issuer.acting_tenant();
     let user = Digest::of(format!("{tenant}/{:?}", grant.terms.settings.user).as_bytes());
-    // Responses are redacted for this caller.
+    // This identity determines how responses are redacted.
     let caller = Caller {
         name: "the user".to_owned(),
         is_owner: false,
@@ -116,7 +117,8 @@ async fn admit(
         ))
         .with_status(StatusCode::TOO_MANY_REQUESTS));
     };
-    // Mark the connection only now, so that the connection of a rejected request can still be evicted.
+    // Mark the connection as authenticated only after all checks, so that it can still be evicted if its
+    // request is rejected.
     request
         .extensions()
         .get::<ConnectionPeer>()

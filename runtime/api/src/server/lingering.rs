@@ -114,7 +114,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringClose<S> {
             match Pin::new(&mut this.stream).poll_read(cx, &mut read) {
                 Poll::Ready(Ok(())) if !read.filled().is_empty() => this.is_sending = true,
                 Poll::Pending if this.is_sending => return Poll::Pending,
-                // The client has closed its side or is gone, or it is not sending, so the response cannot be lost.
+                // The client has closed its side, is gone or has stopped sending. No unread data remains, so
+                // it is safe to close.
                 Poll::Ready(_) | Poll::Pending => return Poll::Ready(Ok(())),
             }
         }

@@ -69,8 +69,8 @@ impl Certificate {
     }
 }
 
-/// Returns a certificate's expiry time. `rustls` does not expose the parsed fields, but reports the expiry when it
-/// rejects an expired certificate, so this verifies it at the latest possible time.
+/// Returns a certificate's expiry time. `rustls` does not expose it, except in the error for an expired
+/// certificate, so this provokes that error by verifying the certificate at a time far in the future.
 fn parse_expiry(certificate: &CertificateDer<'_>) -> Result<Timestamp, rustls::Error> {
     let parsed = ParsedCertificate::try_from(certificate)?;
     let never = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));

@@ -60,8 +60,9 @@ impl ScoringTarget {
 
     /// Returns the share of the question's words that the claims contain.
     ///
-    /// A report without claims gets no score, because no check can verify that its document answers nothing. If it
-    /// counted as correct, it would be the best possible result, and readers would learn to find nothing.
+    /// A report without claims gets no score, because no check can verify that its document contains no
+    /// answer. If an empty report counted as correct, it would be the best possible result, and readers would
+    /// learn to find nothing.
     fn question_coverage(&self, claims: &[String]) -> Option<f64> {
         if self.question_words.is_empty() || claims.is_empty() {
             return None;

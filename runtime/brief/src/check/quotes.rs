@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::compose::QUOTE_BYTES_MAX;
 
-/// A quotation with the source range that it claims.
+/// A quotation and the source range that it claims to come from.
 pub(super) struct ClaimedQuote<'a> {
     pub(super) path: &'a str,
     pub(super) range: SourceRange,
@@ -91,8 +91,8 @@ fn source_violation(error: &SourceError) -> (ReasonCode, String) {
     (reason, error.to_string())
 }
 
-/// Returns whether a path stays inside the inputs: it is non-empty, relative and has no `..`. The port also rejects
-/// other paths, but a check that relied on that alone would prove nothing about the artifact.
+/// Returns whether a path stays inside the inputs: it is non-empty, relative and has no `..`. `InputSources`
+/// rejects such escapes too, but the check must not depend on its implementation.
 pub(super) fn is_inside_inputs(path: &str) -> bool {
     let steps_up = path.split(['/', '\\']).any(|part| part == "..");
     !path.is_empty() && !path.starts_with(['/', '\\']) && !path.contains('\0') && !steps_up

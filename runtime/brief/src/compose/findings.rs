@@ -93,7 +93,8 @@ fn resolve_path(
     }
     let resolved = sources.resolve(path)?;
     match sources.bytes(&resolved, 0, 1) {
-        // If inputs are selected by name, most invented paths count as outside the inputs.
+        // If the job selects its inputs by file name, most invented paths are reported as `Outside` rather
+        // than `Missing`.
         Err(SourceError::Missing { .. } | SourceError::Outside { .. } | SourceError::Unreadable { .. }) => {
             Ok(default.to_owned())
         }
@@ -133,8 +134,9 @@ fn locate_quote(
             quote: located.quote,
             place: Some(located.place),
         }),
-        // A quotation from an invented document is simply not found. The path may name a folder, or be too long for a
-        // file. Whether a real document is still readable is checked separately.
+        // A quotation from an invented document counts as not found. `Unreadable` is included because an
+        // invented path may name a folder or be too long. Whether a real document is still readable is
+        // checked separately.
         Ok(None)
         | Err(SourceError::Missing { .. } | SourceError::Outside { .. } | SourceError::Unreadable { .. }) => {
             Ok(unlocated_quote(path, quote))
@@ -143,7 +145,8 @@ fn locate_quote(
     }
 }
 
-/// Locates a quotation of a whole passage at the passage's bytes, which saves a search through a long page.
+/// If a quotation equals a whole passage, uses that passage's byte range, which saves a search through a long
+/// page.
 ///
 /// Only ASCII is accepted, because the document's encoding is not known here.
 fn locate_whole_passage(

@@ -307,7 +307,8 @@ fn title(path: &str) -> String {
     format!("…{end}")
 }
 
-/// Returns a violation if no document could be read. Such a job has no answer, as opposed to an empty one.
+/// Returns a violation if no document could be read, so that the job fails instead of producing an empty
+/// brief.
 fn nothing_read_violation(coverage: &Coverage) -> Option<Violation> {
     let documents = &coverage.listing.documents;
     let failed = coverage.failed.iter().map(|file| file.path.as_str());

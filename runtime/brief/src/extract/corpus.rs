@@ -8,17 +8,19 @@ use super::evidence::{RankingEvidence, ReaderReport, TermCount, fraction, milli,
 use super::similarity::Similarity;
 use crate::brief::Findings;
 
-/// Number of distinct claims that lead the answer to each part of a question.
+/// Number of distinct top-ranked claims, for each part of a question, that count as leading and so need only
+/// `LEAD_SHARE`.
 const LEAD_CLAIMS: usize = 3;
 /// Minimum score of a leading claim, as a share of the best score.
 const LEAD_SHARE: f64 = 0.45;
 /// Minimum score of any further claim, as a share of the best score.
 const FURTHER_SHARE: f64 = 0.9;
-/// Minimum share for a document's best claim if it covers the whole question, because each of many contracts may have
-/// its own answer.
+/// Minimum score, as a share of the best score, of a document's best claim if it fully covers its part of the
+/// question. It is lower than `FURTHER_SHARE`, because each document, such as each of many legal contracts,
+/// may have its own answer.
 const COMPLETE_SHARE: f64 = 0.75;
 const COMPLETE_COVERAGE_MIN: f64 = 0.95;
-/// Minimum coverage of any claim.
+/// Minimum share of the question's weighted terms that any claim must match.
 const COVERAGE_MIN: f64 = 0.3;
 /// Coverage that the best claim needs in a corpus of at least [`LARGE_CORPUS`] passages, where partial matches occur by chance.
 const LARGE_COVERAGE_MIN: f64 = 0.5;
@@ -42,7 +44,8 @@ struct ScoredClaim<'a> {
 
 /// Returns the findings with their relevance in the corpus, without the irrelevant ones.
 ///
-/// A report is returned unchanged if it comes from a language model or the question is open.
+/// A report is returned unchanged if it comes from a language model, or if the question names no subject, as
+/// in "summarize this".
 pub(crate) fn rank(reports: Vec<ReaderReport<Findings>>) -> Vec<Findings> {
     let claims = reports.iter().map(|report| {
         let texts = report.body.claims.iter().map(|claim| claim.text.as_str());
@@ -63,7 +66,8 @@ pub(crate) fn rank(reports: Vec<ReaderReport<Findings>>) -> Vec<Findings> {
     ranked.collect()
 }
 
-/// Returns the relevance of the claims to keep, by report and claim. The best claim of each part has 1000.
+/// Returns the relevance of each claim to keep, keyed by report index and claim index. The best claim for
+/// each part of the question gets 1000.
 fn relevance(reports: &[(Option<&RankingEvidence>, Vec<&str>)]) -> HashMap<(usize, usize), u32> {
     let corpus = Corpus::from_evidence(reports.iter().filter_map(|(evidence, _)| *evidence));
     let mut parts: BTreeMap<usize, Vec<ScoredClaim<'_>>> = BTreeMap::new();
@@ -75,7 +79,8 @@ fn relevance(reports: &[(Option<&RankingEvidence>, Vec<&str>)]) -> HashMap<(usiz
             1.0
         };
         let mut factors: BTreeMap<usize, f64> = BTreeMap::new();
-        // A reader reports the claims of each part best first.
+        // A reader lists its claims best first, so `factor` is lowered only by better claims from the same
+        // document.
         for (claim, (matched, text)) in evidence.matches.iter().zip(texts).enumerate() {
             let factor = factors.entry(matched.part).or_insert(1.0);
             let terms = evidence.parts.get(matched.part).into_iter().flatten();
@@ -141,8 +146,9 @@ fn select(mut claims: Vec<ScoredClaim<'_>>) -> Vec<((usize, usize), u32)> {
 #[derive(Default)]
 struct Corpus<'a> {
     passages: usize,
-    /// For each term, the number of passages that contain it and the number searched for it. The latter varies by term,
-    /// because languages stem a word differently.
+    /// For each term, the number of passages that contain it and the number of passages that were searched
+    /// for it. The second number varies by term, because documents in different languages stem a word
+    /// differently.
     terms: HashMap<&'a str, (usize, usize)>,
 }
 

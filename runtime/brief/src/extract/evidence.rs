@@ -25,7 +25,8 @@ pub(crate) struct ReaderReport<T> {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct RankingEvidence {
     pub(super) passages: usize,
-    /// The terms of each part of the question. An open question has no parts, and its claims keep their relevance.
+    /// The terms of each part of the question. A question without a subject has no parts, and its claims are
+    /// not reranked.
     pub(super) parts: Vec<Vec<TermCount>>,
     /// One match for each claim.
     pub(super) matches: Vec<ClaimMatch>,
@@ -39,9 +40,9 @@ pub(super) struct TermCount(pub(super) String, pub(super) u32, pub(super) usize)
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ClaimMatch {
     pub(super) part: usize,
-    /// For each term of the part, the value of its best occurrence.
+    /// For each term of the part, the strength of its best match in the excerpt, in thousandths.
     pub(super) found: Vec<u32>,
-    /// A factor for how much the claim looks like an answer.
+    /// A score multiplier, in thousandths, for how much the claim looks like an answer.
     pub(super) form: u32,
     /// Whether a reading strategy chose the claim, in which case the match is copied from the document's best claim.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -74,9 +75,11 @@ impl ClaimMatch {
     }
 }
 
-/// Returns the weight of a term that occurs in `with` of `passages` passages: its importance times its rarity.
+/// Returns a term's weight: its importance times its rarity. `with` is the number of passages that contain
+/// the term, out of `passages`.
 pub(super) fn weight(importance: u32, with: usize, passages: usize) -> f64 {
-    // Without this allowance, a short text would make the terms that it lacks outweigh all others.
+    // Added to the passage count. Otherwise, in a short text, the terms that never occur would outweigh all
+    // others.
     const PASSAGES_MIN: f64 = 20.0;
     fraction(importance) * (1.0 + (passages as f64 + PASSAGES_MIN) / (with as f64 + 1.0)).ln()
 }

@@ -15,11 +15,11 @@ use crate::check::CLAIM_BYTES_MAX;
 
 /// Maximum length of the code or list that follows a sentence, in bytes. Its first piece is always included.
 const SEQUEL_BYTES_MAX: usize = 300;
-/// Maximum number of pieces that follow a sentence.
+/// Maximum number of following pieces that an excerpt includes.
 const SEQUEL_PIECES_MAX: usize = 6;
 /// Maximum length of a sentence between a match and its code, in bytes.
 const BRIDGE_BYTES_MAX: usize = 200;
-/// Maximum distance of a field from the sentence that it belongs to, in pieces.
+/// Maximum distance, in pieces, between a sentence and a field such as `Default: 30` that belongs to it.
 const FIELD_DISTANCE_MAX: usize = 4;
 
 /// A piece with the neighboring pieces that complete it. All numbers are indexes into [`MatchedText::pieces`].
@@ -74,7 +74,7 @@ impl Excerpt {
         }
     }
 
-    /// Returns the pieces without the label, which several excerpts may share.
+    /// Returns the indexes of the excerpt's pieces, except for the label, which several excerpts may share.
     pub(super) fn body(&self) -> impl Iterator<Item = usize> + use<> {
         self.antecedent
             .into_iter()
@@ -142,7 +142,8 @@ impl Excerpt {
     }
 }
 
-/// Returns how many of the following pieces belong to a piece, and whether it introduces them.
+/// Returns how many of the pieces in `after` belong to the excerpt of `main`, and whether `main` introduces
+/// them.
 fn sequel(main: &TextPiece<'_>, after: &[&TextPiece<'_>]) -> (usize, bool) {
     let Some(next) = after.first() else {
         return (0, false);
@@ -190,7 +191,8 @@ fn find_label(main: usize, pieces: &[TextPiece<'_>]) -> Option<usize> {
     (pieces[index].kind == PieceKind::Label && pieces[index].section == pieces[main].section).then_some(index)
 }
 
-/// Returns the nearest field that adds a term of the question. A label starts another entry and ends the search.
+/// Returns the nearest field that contains a term of the question that the main piece lacks. The search stops
+/// at a label, which starts another entry.
 fn find_field(main: usize, pieces: &[TextPiece<'_>]) -> Option<usize> {
     let own = &pieces[main];
     let is_same_entry =
@@ -205,7 +207,8 @@ fn find_field(main: usize, pieces: &[TextPiece<'_>]) -> Option<usize> {
     fields.min_by_key(|index| index.abs_diff(main))
 }
 
-/// Quotes a passage from one piece to another. File offsets are known only for a whole passage, or one without markup.
+/// Quotes a passage from piece `first` to piece `last`. File offsets are known only if the quotation is the
+/// whole passage, or the passage has no markup.
 fn quote(first: &TextPiece<'_>, last: &TextPiece<'_>) -> QuoteAnswer {
     let passage = first.passage;
     let is_verbatim = passage.end.checked_sub(passage.start) == Some(passage.text.len() as u64);

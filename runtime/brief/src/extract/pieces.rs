@@ -56,7 +56,7 @@ pub(super) struct TextSection {
     pub(super) heading_hits: TermHits,
     /// The share of the heading's terms that occur in the question.
     pub(super) heading_share: f64,
-    /// The hits of the enclosing headings and the path.
+    /// The question's terms that occur in the enclosing headings or in the document's path.
     pub(super) outline_hits: TermHits,
     pub(super) is_changelog: bool,
 }
@@ -79,7 +79,8 @@ impl<'a> MatchedText<'a> {
             if before.is_none() {
                 text.sections.push(TextSection::new(passage, question, language));
             }
-            // The rows repeat their header, which would separate them from the sentence that introduces them.
+            // Skip a table's header: each row repeats it, and it would separate the rows from the sentence
+            // that introduces them.
             let next_header = passages
                 .get(index + 1)
                 .and_then(|next| next.structure.header.as_ref());
@@ -121,7 +122,7 @@ impl<'a> MatchedText<'a> {
         text
     }
 
-    /// Returns the hits of each passage, including its heading's.
+    /// Returns the question's terms that occur in each passage or its heading.
     pub(super) fn passage_hits(&self) -> impl Iterator<Item = TermHits> {
         let passages = self.pieces.chunk_by(TextPiece::shares_passage);
         passages.map(|pieces| pieces[0].passage_hits | self.sections[pieces[0].section].heading_hits)
@@ -239,7 +240,7 @@ fn labelled_row(header: &str, text: &str) -> String {
     markup::to_plain_text(&labelled.collect::<Vec<_>>().join("; "))
 }
 
-/// Returns the cells of a row. One whose first cell is empty starts with `| `.
+/// Returns the cells of a row. A row whose first cell is empty starts with `| `.
 fn cells(row: &str) -> impl Iterator<Item = &str> {
     let rest = row.strip_prefix("| ");
     let cells = rest.unwrap_or(row).split(" | ");

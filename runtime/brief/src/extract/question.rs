@@ -16,7 +16,7 @@ const TERMS_MAX: usize = 64;
 const PARTS_MAX: usize = 8;
 /// Importance of a word such as "use" or "example", relative to a word that names the subject.
 const WEAK_IMPORTANCE: f64 = 0.4;
-/// Value of a synonym, relative to the word itself.
+/// Weight of a match on a synonym, relative to an exact match.
 const SYNONYM_VALUE: f64 = 0.6;
 
 pub(super) struct ParsedQuestion {
@@ -76,7 +76,7 @@ impl ParsedQuestion {
             }
             let expects = ExpectedAnswer::from_question(part);
             if expects == ExpectedAnswer::Variable {
-                // These words name the kind of the answer, which need not repeat them.
+                // These words only describe the kind of answer, so the answer need not contain them.
                 let kind = language.terms("environment env variable");
                 for term in question.terms.iter_mut().filter(|term| kind.contains(&term.text)) {
                     term.is_weak = true;

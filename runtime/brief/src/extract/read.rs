@@ -18,10 +18,10 @@ use crate::answer::FindingsAnswer;
 
 /// Maximum number of sentences that are compared with each other.
 const COMPARED_MAX: usize = 400;
-/// Number of excerpts that are compared for each claim that is wanted.
+/// Number of candidate excerpts that are compared for each requested claim.
 const CANDIDATES_PER_CLAIM: usize = 8;
-/// Minimum coverage of a candidate, using its own document's term weights. It is low, because the corpus weights
-/// differ.
+/// Minimum coverage of a candidate, computed with its own document's term weights. It is low, because the
+/// final ranking uses the weights of the whole corpus, which may give a higher coverage.
 const COVERAGE_MIN: f64 = 0.2;
 /// Share of centrality in the score of the `blend` strategy.
 const CENTRALITY_SHARE: f64 = 0.1;
@@ -176,7 +176,8 @@ fn choose(
         .collect()
 }
 
-/// Reorders sorted candidates so that each part has its best one before any part has its second.
+/// Reorders sorted candidates so that every part of the question gets its best candidate before any part gets
+/// its second.
 fn interleave_parts(candidates: Vec<ScoredExcerpt>) -> Vec<ScoredExcerpt> {
     let mut turns: BTreeMap<usize, usize> = BTreeMap::new();
     let with_turn = |candidate: ScoredExcerpt| {
@@ -189,10 +190,10 @@ fn interleave_parts(candidates: Vec<ScoredExcerpt>) -> Vec<ScoredExcerpt> {
     numbered.into_iter().map(|(_, candidate)| candidate).collect()
 }
 
-/// Moves the sentence that the strategy picks near the best match to the front.
+/// Lets the strategy pick a sentence near the best match, and moves that sentence to the front.
 ///
-/// The pick may share no word with the question, so it inherits the best match's evidence. It displaces only the last
-/// of the matches, so that trying a strategy on the wrong kind of document does not lose the answer.
+/// The sentence may share no word with the question, so it inherits the best match's evidence. It displaces
+/// only the last match, so that trying a strategy on the wrong kind of document does not lose the answer.
 fn apply_strategy(
     chosen: &mut Vec<ScoredExcerpt>,
     text: &MatchedText<'_>,
@@ -237,7 +238,8 @@ fn apply_strategy(
     }
 }
 
-/// Builds the answer to an open question from the sentences that the strategy rates best.
+/// Answers a question without a subject, such as "summarize this", with the sentences that the strategy rates
+/// best.
 fn summary(text: &MatchedText<'_>, strategy: ReadingStrategy, claims_max: usize) -> FindingsAnswer {
     let rated = sort_by_merit(text, sentences_of(text), strategy.rank);
     let claim = |(index, merit): &(usize, f64)| Excerpt::bare(*index).to_claim(text, milli(*merit));
@@ -262,7 +264,8 @@ fn sentences_of(text: &MatchedText<'_>) -> Vec<(usize, f64)> {
     sentences.collect()
 }
 
-/// Multiplies the standalone scores of the first sentences by their merit, and sorts them best first.
+/// Keeps the first `COMPARED_MAX` sentences, multiplies their standalone scores by their rating under `rank`,
+/// and sorts them best first.
 fn sort_by_merit(
     text: &MatchedText<'_>,
     mut sentences: Vec<(usize, f64)>,
@@ -277,7 +280,7 @@ fn sort_by_merit(
     sentences
 }
 
-/// Rates pieces without regard to the question, with the best one at 1.
+/// Rates pieces by the criterion `rank`, regardless of the question. The best piece gets 1.
 fn merits(text: &MatchedText<'_>, pieces: &[usize], rank: RankCriterion) -> Vec<f64> {
     let terms: Vec<Vec<String>> = pieces
         .iter()
@@ -294,7 +297,7 @@ fn merits(text: &MatchedText<'_>, pieces: &[usize], rank: RankCriterion) -> Vec<
     }
 }
 
-/// Returns the mean count of each text's terms in all texts, relative to the highest.
+/// Scores each text by how often its terms occur in all texts, on average. The highest score is 1.
 fn frequency(texts: &[Vec<String>]) -> Vec<f64> {
     let mut counts: BTreeMap<&str, u32> = BTreeMap::new();
     for term in texts.iter().flatten() {

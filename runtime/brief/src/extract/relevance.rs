@@ -11,7 +11,7 @@ use super::question::{ExpectedAnswer, ParsedQuestion, QuestionPart, TermHits};
 use super::sentences::is_question;
 use super::words::{Language, document_terms, has_literal, is_literal};
 
-/// Value of a term by its location, relative to a term in the main piece.
+/// The weight of a matched term by where it occurs, relative to a match in the excerpt's main piece.
 const IN_LABEL: f64 = 0.9;
 const IN_HEADING: f64 = 0.85;
 const IN_INTRODUCED: f64 = 0.8;
@@ -19,22 +19,25 @@ const IN_CONTINUATION: f64 = 0.5;
 const IN_OUTLINE: f64 = 0.45;
 const IN_PASSAGE: f64 = 0.4;
 
-/// A part with at least this many strong terms needs two of them to match.
+/// A part of the question with at least this many strong (not weak) terms needs two matches. A strong term of
+/// another part can count as one of them.
 const LONG_PART_TERMS: usize = 3;
-/// Coverage that a text needs if it has no term of the other parts: "what keeps them there?" has its subject in another part.
+/// In a compound question, the coverage that an excerpt needs if it matches no strong term of another part. A
+/// part such as "what keeps them there?" relies on another part for its subject.
 const COVERAGE_WITHOUT_SUBJECT: f64 = 0.8;
 
 /// Bonus for two neighboring terms of the question that are neighbors in the text.
 const PAIR_BONUS: f64 = 0.12;
 const PAIRS_MAX: usize = 2;
-/// Bonuses for a heading and a piece that consist of the question's terms.
+/// Bonuses for a heading and for a piece, scaled by the share of their terms that are in the question.
 const HEADING_BONUS: f64 = 0.25;
 const DENSITY_BONUS: f64 = 0.15;
 /// Bonus for a sentence that starts with the verb of a how-to question: "To cool the kiln, ..." or "Cool the kiln with ...".
 const VERB_BONUS: f64 = 0.35;
 /// Bonus for a flag, identifier or variable that is named after a term of the question.
 const NAME_BONUS: f64 = 0.2;
-/// Number of terms above which a piece is more likely to match by chance, and the penalty for each further such length.
+/// A piece with more than `TYPICAL_TERMS` terms is more likely to match by chance, and is penalized by
+/// `LENGTH_COST` for each further `TYPICAL_TERMS` terms.
 const TYPICAL_TERMS: usize = 12;
 const LENGTH_COST: f64 = 0.1;
 
@@ -104,7 +107,7 @@ pub(super) fn best_match(
     })
 }
 
-/// Whether enough of a part was found for an answer.
+/// Whether enough terms of a part of the question were matched for the excerpt to count as an answer.
 fn is_answered(part: &QuestionPart, found: &[f64], question: &ParsedQuestion) -> bool {
     let is_strong = |term: &usize| !question.terms[*term].is_weak;
     let is_present = |term: &usize| found[*term] >= IN_PASSAGE;
@@ -205,7 +208,8 @@ fn answer_factor(excerpt: &Excerpt, text: &MatchedText<'_>, expects: ExpectedAns
     if fits { factor } else { 1.0 }
 }
 
-/// Prefers an excerpt that explains how to do what is asked to one that only mentions it.
+/// Prefers an excerpt that gives instructions for the task in the question over one that only mentions the
+/// task.
 fn instruction_factor(
     excerpt: &Excerpt,
     text: &MatchedText<'_>,

@@ -9,7 +9,7 @@ use super::words::content_words;
 
 const SEARCH: &str = "search";
 const READ_FILE: &str = "read_file";
-/// The limits of `search`.
+/// The limits of the `search` tool.
 const QUERY_CHARS_MAX: usize = 400;
 const RESULTS_MAX: usize = 20;
 /// Maximum number of ranges that are read.
@@ -47,7 +47,8 @@ fn search_arguments(question: &str) -> Option<Value> {
     (!query.is_empty()).then(|| json!({ "query": query, "limit": RESULTS_MAX }))
 }
 
-/// Returns the arguments for reading around the best results. A search result lacks the code or list that it introduces.
+/// Returns the `read_file` arguments for the text around the best results, because a search result omits the
+/// code or list that follows it.
 fn read_arguments(found: &[Passage]) -> Vec<Value> {
     let mut centers: Vec<&Passage> = Vec::new();
     for passage in found {

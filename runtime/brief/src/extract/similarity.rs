@@ -47,7 +47,8 @@ impl Similarity {
                 && cosine(&self.vectors[one], &self.vectors[other]) >= DUPLICATE_COSINE_MIN)
     }
 
-    /// Returns the indexes of the texts that repeat no earlier one. Time is quadratic; the caller limits their number.
+    /// Returns the indexes of the texts that duplicate no earlier text. Takes quadratic time, so the caller
+    /// must limit the number of texts.
     pub(super) fn distinct(&self) -> Vec<usize> {
         let mut distinct: Vec<usize> = Vec::new();
         for index in 0..self.vectors.len() {
@@ -62,7 +63,7 @@ impl Similarity {
     }
 }
 
-/// Returns the numbers of a text, and its capitalized words after the first.
+/// Returns a text's numbers and capitalized words, except for a capitalized first word.
 fn specifics(text: &str, language: &Language) -> BTreeSet<String> {
     let words = text.split(|letter: char| !letter.is_alphanumeric()).enumerate();
     let specific = words.filter(|(index, word)| {
@@ -74,7 +75,6 @@ fn specifics(text: &str, language: &Language) -> BTreeSet<String> {
         .collect()
 }
 
-/// Returns the TF-IDF vectors of the texts.
 pub(super) fn vectors(texts: &[Vec<String>]) -> Vec<TermVector> {
     let mut vocabulary = Vocabulary::default();
     let bags: Vec<BTreeMap<u32, u32>> = texts.iter().map(|terms| vocabulary.count_terms(terms)).collect();
@@ -129,8 +129,8 @@ pub(super) fn cosine(a: &TermVector, b: &TermVector) -> f64 {
     sum
 }
 
-/// Returns the centrality of each text, with the most central one at 1. Time is quadratic; the caller limits their
-/// number.
+/// Returns the centrality of each text, scaled so that the highest is 1. Takes quadratic time, so the caller
+/// must limit the number of texts.
 pub(super) fn centrality(vectors: &[TermVector]) -> Vec<f64> {
     let count = vectors.len();
     if count == 0 {

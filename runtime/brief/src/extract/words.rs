@@ -70,7 +70,7 @@ fn is_flag(word: &str) -> bool {
             .starts_with(|letter: char| letter.is_ascii_alphabetic())
 }
 
-/// Whether a word is something to type: a flag, an identifier, a call, an assignment or a file name.
+/// Whether a word is code rather than prose: a flag, an identifier, a call, an assignment or a file name.
 pub(super) fn is_literal(word: &str) -> bool {
     let word = word.trim_start_matches(['(', '"', '\'']);
     let is_joined = word.as_bytes().windows(3).any(|three| match *three {

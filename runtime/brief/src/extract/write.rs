@@ -110,7 +110,8 @@ impl<'a> RankedFindings<'a> {
         self.findings[position].1
     }
 
-    /// Groups the claims into sections, in their order. Neighbors with the same document and heading share one.
+    /// Groups the claims into sections, keeping their order. Adjacent claims with the same document and
+    /// heading share a section.
     fn groups(&self, chosen: &[usize], sections_max: usize) -> Vec<Vec<usize>> {
         let source = |position: usize| (path(self.finding(position)), &self.finding(position).heading);
         let mut groups: Vec<Vec<usize>> = Vec::new();

@@ -37,7 +37,7 @@ impl BundleReader<'_> {
         }
     }
 
-    /// Returns the schema of a tool's arguments, which its file names or contains.
+    /// Returns the schema of a tool's arguments, given either inline or as the name of a contract.
     pub(super) fn argument_schema(&mut self, given: &Value, line: usize) -> Option<Arc<Value>> {
         if let Value::String(contract) = given {
             return self.contract_schema(contract, line);

@@ -78,7 +78,8 @@ fn schema(fields: &Map<String, Value>, head: &str) -> Result<Arc<Value>, String>
     Contract::new("fields", Arc::clone(&schema)).map(|_| schema)
 }
 
-/// Returns the schema of one field. `list` is the text of its values, if they are in brackets.
+/// Returns the schema of one field. `list` is the source text of its allowed values, if they are written in
+/// brackets.
 fn schema_of_field(form: &Value, list: Option<&str>) -> Result<Value, String> {
     let is_type = |form: &Value| {
         ["string", "number", "integer", "boolean"]
@@ -101,7 +102,7 @@ fn schema_of_field(form: &Value, list: Option<&str>) -> Result<Value, String> {
             }
             _ if values.iter().all(Value::is_string) => json!({ "type": "string", "enum": values }),
             _ if values.iter().all(Value::is_i64) => json!({ "type": "integer", "enum": values }),
-            // YAML reads `no` as false, and `01` as 1.
+            // Use the values as written, because YAML reads `no` as false and `01` as 1.
             _ if written.len() == values.len() => json!({ "type": "string", "enum": written }),
             _ => return Err("put its values in quotes".to_owned()),
         },

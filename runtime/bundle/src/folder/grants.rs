@@ -96,8 +96,8 @@ impl BundleReader<'_> {
             .collect()
     }
 
-    /// Returns the MCP and skill tools that a name refers to: all tools of a server, one tool by its full or Copilot
-    /// name, or `Skill`.
+    /// Returns the MCP or skill tools that `name` refers to. It can name a server (all its tools), one MCP
+    /// tool (by its full name or Copilot's name for it), or `Skill`.
     fn tool_group(&self, name: &str) -> Vec<String> {
         let tools = self
             .parsed
@@ -150,7 +150,7 @@ impl BundleReader<'_> {
                 );
                 (Vec::new(), false)
             }
-            // A plain prompt in `roles/` is not an agent file.
+            // A plain prompt in `roles/` is not a coding assistant's agent file, so it gets no default tools.
             None => (Vec::new(), is_of_assistant || file.describes_agent()),
         };
         let mut granted = BTreeSet::new();
@@ -199,7 +199,8 @@ impl BundleReader<'_> {
         granted
     }
 
-    /// Reports a listed tool that has a file in `tools/` and could not be loaded. No role may run without such a tool.
+    /// Reports an error if `tool` has a file in `tools/` that could not be loaded, and returns whether that
+    /// is the case. This is never just a warning, because the role must not run without the tool.
     fn report_if_invalid_tool(&mut self, tool: &str, line: usize) -> bool {
         let errors = &mut self.parsed.flaws;
         if let Some(error) = self.invalid_functions.get(tool) {
@@ -304,8 +305,8 @@ impl BundleReader<'_> {
         rules
     }
 
-    /// Returns the tools that the rules withhold from a role. A later rule can make an exception to a wildcard, but not
-    /// to a name.
+    /// Returns the tools that the rules withhold from a role. A later `allow` rule can restore a tool that
+    /// was withheld by a wildcard, but not one that was withheld by name.
     fn withheld_tools(
         &mut self,
         file: &RoleFile<'_>,
@@ -392,8 +393,8 @@ fn is_scope(pattern: &str) -> bool {
     !matches!(pattern.trim().trim_start_matches("./"), "" | "*" | "**" | "**/*")
 }
 
-/// Parses permissions in any of their forms: one effect, effects by tool and optionally by pattern, or a list of rules.
-/// In a map, wildcards apply first.
+/// Parses permissions in any of their forms: a single effect, a map from tools (and optionally path patterns)
+/// to effects, or a list of rules. In a map, wildcards apply first.
 fn parse_permissions(value: &Value, line: usize) -> Option<Vec<PermissionRule>> {
     let rule = |name: &str, pattern: &str, effect: &Value| PermissionRule {
         name: name.to_owned(),

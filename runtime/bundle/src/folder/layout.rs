@@ -39,7 +39,8 @@ const NOT_SEARCHED: [&str; 4] = [PROGRAMS, "evals", "anthill-out", "node_modules
 pub struct Layout {
     roles: RoleLocation,
     has_manifest: bool,
-    /// Without a lock file, `.mcp.json` belongs only to a coding assistant.
+    /// Whether the MCP lock file exists. Without it, `.mcp.json` is taken to be a coding assistant's and is
+    /// ignored.
     has_lock: bool,
 }
 
@@ -98,8 +99,8 @@ impl Layout {
             || self.is_role_file(path)
     }
 
-    /// Whether all of the [`PART_FOLDERS`] belong to the bundle. Otherwise they may have unrelated files, so the reader of a directory
-    /// or an archive selects among them by content.
+    /// Whether the [`PART_FOLDERS`] belong entirely to the bundle. If not, they may contain unrelated files,
+    /// and the code that reads the directory or archive must select files by their content.
     pub fn has_parts(self) -> bool {
         self.has_manifest || self.uses_roles_folder()
     }
@@ -135,7 +136,7 @@ pub fn is_ignored(name: &str) -> bool {
     name.starts_with('.') || matches!(name, "__pycache__" | "__MACOSX")
 }
 
-/// Returns the stem of a visible file that is directly in a folder.
+/// Returns a file's name without `ending`, if the file is directly in `folder` and is not ignored.
 fn child_stem<'a>(path: &'a str, folder: &str, ending: &str) -> Option<&'a str> {
     let name = strip_any_folder(path, &[folder]).filter(|name| !name.contains('/') && !is_ignored(name))?;
     name.strip_suffix(ending)

@@ -29,10 +29,10 @@ pub struct LockedTool {
     pub description: String,
     /// The JSON Schema of the arguments.
     pub arguments: Arc<Value>,
-    /// Whether a model may repeat a write at once. A person may set it.
+    /// Whether a model may make the same write twice in a row. A person may edit this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub repeatable: bool,
-    /// The arguments that identify a write which must happen only once. A person may set them.
+    /// The arguments that identify a write which must happen only once. A person may edit this.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub once: Vec<String>,
 }
@@ -55,7 +55,8 @@ impl From<LockedEffect> for EffectClass {
 }
 
 impl LockedTool {
-    /// Locks a tool. An unchanged tool keeps its effect class, and a server's hint never turns a write into a read.
+    /// Builds a tool's lock entry. An unchanged tool keeps its effect class, and a server's read-only hint
+    /// never turns a tool that was locked as a write into a read.
     pub fn from_listed(listed: ListedTool, earlier: Option<&Self>) -> Self {
         let effect = match earlier {
             Some(earlier)

@@ -59,7 +59,8 @@ impl BundleReader<'_> {
         reading.bundle.plans = plans;
     }
 
-    /// Warns about each node that omits `review` although its role has checks, unless a `check` node runs them.
+    /// Warns about each plan node whose role has checks that would never run, because the node omits `review`
+    /// and no `check` node depends on it.
     fn warn_unreviewed(&mut self, plan: &Plan, written: &BTreeMap<String, (usize, bool)>) {
         for node in plan.iter() {
             let role = node.role.as_ref().filter(|role| {
@@ -150,16 +151,16 @@ fn node_lines(text: &str) -> BTreeMap<String, (usize, bool)> {
     lines.collect()
 }
 
-/// Returns the output contract of the only worker role if it works per item, in which case no role would merge its
-/// outputs.
+/// If the bundle's only worker role runs once per item, returns its output contract. Such a bundle has no
+/// role that merges the outputs.
 fn lone_reader_output(roles: &BTreeMap<String, Arc<RoleSpec>>) -> Option<String> {
     let mut workers = roles.values().filter(|role| is_worker_role(role));
     let only = workers.next().filter(|_| workers.next().is_none())?;
     (only.input == RoleInput::Item).then(|| only.output.clone())
 }
 
-/// Infers a plan from the roles alone: one role works on the goal, the inputs or each document, and optionally a second
-/// one on its outputs. Critics are ignored.
+/// Infers a plan from the roles alone. One role works on the goal, the inputs or each document, and an
+/// optional second role works on the first one's outputs. Critics are ignored.
 fn infer_plan(roles: &BTreeMap<String, Arc<RoleSpec>>) -> Option<Plan> {
     let workers = roles.iter().filter(|(_, role)| is_worker_role(role));
     let (joining, working): (Vec<_>, Vec<_>) =
@@ -181,7 +182,7 @@ fn infer_plan(roles: &BTreeMap<String, Arc<RoleSpec>>) -> Option<Plan> {
         None => by(name, node(name, NodeKind::Agent, None)),
         Some(documents) => PlanNode {
             over: Some(documents.id.clone()),
-            // One unreadable document must not cost the results of the others.
+            // One unreadable document must not fail the whole job.
             optional: true,
             ..by(name, node(name, NodeKind::Map, Some(documents)))
         },

@@ -176,7 +176,8 @@ pub(super) fn is_host(host: &String) -> bool {
     url.is_ok_and(|url| page_url::refusal(&url, std::slice::from_ref(host)).is_none())
 }
 
-/// Returns the role's `silence_seconds_max` if it is out of range or cannot be enforced.
+/// Returns a `silence_seconds_max` of the role's program or checks that is out of range or cannot be
+/// enforced.
 fn invalid_silence_limit(keys: &AnthillKeys) -> Option<u32> {
     let of_checks = keys.checks.iter().find_map(|check| match &check.0 {
         CheckSpec::Program(program) => program.silence_seconds_max,

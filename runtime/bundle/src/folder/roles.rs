@@ -26,7 +26,7 @@ const COMPACT_TOKENS_MIN: u32 = 500;
 /// Maximum number of restarts of a subtask.
 const RESTARTS_MAX: u32 = 8;
 
-/// Returns the reason why a role cannot run in a child job.
+/// Returns the reason why a role cannot run in a child job, or `None` if it can.
 fn child_job_blocker(role: &RoleSpec) -> Option<&'static str> {
     if role.run != RoleRunner::Model {
         Some("is not run by a model")

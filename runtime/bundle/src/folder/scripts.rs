@@ -1,6 +1,7 @@
 //! Finds the script in a command, to check that the bundle contains it.
 //!
-//! A program runs in a copy of `programs/` alone, so a script elsewhere in the project is missing at run time.
+//! A program sees only a copy of `programs/`, so a script elsewhere in the project would be missing at run
+//! time.
 
 use std::path::{Path, PathBuf};
 
@@ -15,7 +16,8 @@ const LAUNCHERS: &str = "env nice timeout uv uvx poetry pipenv pdm npx pnpm yarn
 /// The folders of installed software, which every program may read.
 const SYSTEM_FOLDERS: [&str; 6] = ["/usr", "/bin", "/sbin", "/lib", "/opt", "/nix"];
 
-/// Returns the script of a command if it is neither in the bundle, nor installed, nor at a path that the program may read.
+/// Returns a command's script if the program will be unable to read it: it is not in the bundle, in a system
+/// folder or in `readable`.
 pub(super) fn unreadable_script<'a>(argv: &'a [String], readable: &[PathBuf]) -> Option<&'a str> {
     let words: Vec<&str> = argv.iter().map(String::as_str).collect();
     let script = find_script(&words)?;
@@ -59,7 +61,8 @@ fn find_script<'a>(words: &[&'a str]) -> Option<&'a str> {
     }
 }
 
-/// Returns the script among an interpreter's arguments, unless one of the `inline` options supplies the code.
+/// Returns the script among an interpreter's arguments, or `None` if the code is given inline. `inline` lists
+/// the letters of the options that take inline code, such as `c` for `-c`.
 fn operand<'a>(arguments: &[&'a str], inline: &str) -> Option<&'a str> {
     for (index, word) in arguments.iter().enumerate() {
         let is_inline = match word.strip_prefix('-') {

@@ -110,7 +110,7 @@ impl BundleReader<'_> {
         }
     }
 
-    /// Returns the file's text and its servers. A plugin lists them at the top level.
+    /// Returns the text of `.mcp.json` and its servers. In a plugin's file, the servers are at the top level.
     fn read_server_entries(&mut self) -> Option<(String, BTreeMap<String, McpServerEntry>)> {
         let (_, top) = self.read_json::<BTreeMap<String, Value>>(SERVERS)?;
         if top

@@ -1,7 +1,8 @@
 //! Agent Skills: each directory with a `SKILL.md` below one of the [`SKILL_FOLDERS`].
 //!
-//! They become two tools. The description of `read_skill` lists the names and descriptions, so a role with that tool has them in
-//! its prompt and reads the rest on demand. A skill that cannot be used is skipped with a warning, as other clients do.
+//! Skills are exposed through two tools. The description of `read_skill` lists each skill's name and
+//! description, so a role with that tool sees them in its prompt and reads the full text on demand. An
+//! invalid skill is skipped with a warning, as in other clients.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -25,14 +26,14 @@ pub const SKILLS: &str = "skills";
 const SKILL_TOOLS: [&str; 2] = [READ_SKILL, "run_skill_script"];
 pub(super) const READ_SKILL: &str = "read_skill";
 
-/// The limits of the specification, in characters.
+/// The limits in the Agent Skills specification, in characters.
 const NAME_MAX: usize = 64;
 const DESCRIPTION_MAX: usize = 1024;
 
 /// Once the list of skills reaches this size, further descriptions are shortened.
 const DESCRIPTIONS_MAX: usize = 32 * 1024;
 
-/// A file above this size may not fit in one result.
+/// A file above this size may not fit in one tool result.
 const PAGE_BYTES: usize = 23 * 1024;
 
 impl BundleReader<'_> {
@@ -155,8 +156,8 @@ impl BundleReader<'_> {
         }
     }
 
-    /// Adds the files of the skills that have scripts, if a role or a plan names the tool that runs them. Otherwise
-    /// removes the tool, so that the bundle counts as having no programs.
+    /// Adds the files of skills that have scripts, if a role or a plan uses `run_skill_script`. Otherwise
+    /// removes that tool, so that the bundle counts as having no programs.
     pub(super) fn resolve_skill_scripts(&mut self) {
         let [_, name] = SKILL_TOOLS;
         let bundle = &mut self.parsed.bundle;

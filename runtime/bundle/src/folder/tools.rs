@@ -92,7 +92,8 @@ pub struct ToolFile {
     /// Write tools: the call that undoes this one.
     #[serde(default)]
     undo: Option<UndoFile>,
-    /// Write tools: whether a model's equal calls in a row are all sent, as for adding an item to a cart.
+    /// Write tools: whether consecutive identical calls by a model are all sent, as when adding an item to a
+    /// cart twice.
     #[serde(default)]
     repeatable: bool,
     /// Write tools: the arguments that identify a write which must happen only once in a job and its live forks, such as
@@ -208,7 +209,7 @@ impl TryFrom<String> for Effect {
 }
 
 impl BundleReader<'_> {
-    /// Reads the bundle's tools, and adds the role through which plan nodes call each.
+    /// Reads the bundle's tools, and adds a wrapper role for each, through which plan nodes call it.
     pub(super) fn read_tools(&mut self) {
         let mut undone = Vec::new();
         for (path, name, bytes) in self.files_in(TOOLS, ".toml") {
@@ -237,7 +238,8 @@ impl BundleReader<'_> {
         }
     }
 
-    /// Warns about write tools that a role with `*` does not name explicitly. Tools that undo others are exempt.
+    /// If a role lists `*`, warns about the write tools that it does not also list by name, because `*` does
+    /// not grant them. Undo tools are exempt.
     pub(super) fn warn_ungranted_writes(&mut self, listed: &[String], line: usize) {
         let tools = &self.parsed.bundle.tools;
         let lists = |name: &str| listed.iter().any(|tool| tool == name);
@@ -297,7 +299,7 @@ impl BundleReader<'_> {
         let key = run.as_ref().and_then(|run| self.idempotency_key(&source, run));
         let probe = run.as_ref().and_then(|run| self.build_probe(&source, run));
         let (Some(arguments), Some(result), Some(run)) = (arguments.clone(), result, run) else {
-            // A plan that refers to this tool must not be reported as well.
+            // Mark the bundle as partial, so that plans that use this tool cause no follow-up errors.
             self.parsed.is_partial = true;
             return;
         };
@@ -310,7 +312,7 @@ impl BundleReader<'_> {
             run,
             key,
             probe,
-            // It is set once all tools are known.
+            // Set by `resolve_undo` once all tools are known.
             undo: None,
             repeats: Repeats::Equal,
             success: file.success.clone(),
@@ -362,7 +364,7 @@ impl BundleReader<'_> {
         schema
     }
 
-    /// Checks the network access of a tool that claims to change nothing.
+    /// Checks the network access of a tool that is declared not to write.
     fn check_network(&mut self, source: &ToolSource<'_>) {
         let file = source.file;
         if file.effect.0 == EffectClass::Pure && (file.url.is_some() || !file.may.network.is_off()) {
@@ -382,7 +384,7 @@ impl BundleReader<'_> {
     fn build_tool_run(&mut self, source: &ToolSource<'_>) -> Option<ToolRun> {
         let file = source.file;
         let at = |key| source.line(key);
-        // A probe of the other kind (program or HTTP) may use settings that the tool itself does not.
+        // An HTTP tool with a program as its probe may have program settings, and vice versa.
         let probe = file.probe.as_ref();
         let is_of_program =
             (!file.env.is_empty() || !file.secrets.is_empty() || file.may != Permits::default())

@@ -41,8 +41,8 @@ pub(super) fn is_known(key: &str) -> bool {
     is_agent_key(key) || (list_contains(COSMETIC, key) && key != "examples")
 }
 
-/// Returns a key that is misplaced or misspelled, with the error message. Assistants ignore unknown keys, so in their
-/// files only a typo that would widen the role's access is an error.
+/// Returns a key that is misplaced or misspelled, with the error message. Coding assistants ignore unknown
+/// keys, so in their agent files a typo is an error only if ignoring it would widen the role's access.
 pub(super) fn find_mistake(keys: &Map<String, Value>) -> Option<(&str, String)> {
     let is_own_role = keys.contains_key("anthill");
     let unknown = keys.keys().filter(|key| !is_agent_key(key) && !is_cosmetic(key));

@@ -9,7 +9,8 @@ use serde_json::{Map, Value};
 use super::keys;
 use crate::parse_file;
 
-/// The labels of the example dialogues that descriptions contain, in lower case.
+/// The labels, in lower case, of the example dialogues that descriptions often contain. They look like YAML
+/// keys.
 const DIALOGUE: [&str; 5] = ["context", "user", "assistant", "example", "examples"];
 
 /// A top-level key with its lines.

@@ -100,8 +100,8 @@ enum RunnerForm {
 
 /// A visitor that accepts only the forms of [`RunnerForm`] that are valid for one key.
 ///
-/// It reads directly from the file. Going through an intermediate tree would lose an error's key path, and with it the
-/// line number and the suggested key.
+/// It deserializes directly from the file, because an intermediate value tree would lose an error's key path,
+/// and with it the line number and the suggested spelling.
 struct RunnerVisitor<T> {
     /// A description of the accepted forms, for error messages.
     expected: &'static str,
@@ -184,7 +184,7 @@ impl WorkKeys {
                 return Err("invalid program: expected at least a program name".to_owned());
             }
             (None, None) if names_program => Some(RunnerForm::Program(program)),
-            // The other keys are settings of a program, and no program is given.
+            // Without a program, the program settings must all be unset.
             (Some(name), None) if program == default => Some(RunnerForm::Native(name)),
             (None, Some(role)) if program == default => Some(RunnerForm::Opinion(role)),
             _ => None,

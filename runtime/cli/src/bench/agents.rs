@@ -41,13 +41,13 @@ pub struct AgentsCost {
     pub cpu_ms_per_run: SampleSpread,
     /// The bare client's CPU time per run.
     pub bare_cpu_ms_per_run: SampleSpread,
-    /// The pairwise difference, which is the runtime's overhead.
+    /// The difference from the bare client in the same repetition, which is the runtime's overhead.
     pub cpu_ms_above_bare: SampleSpread,
     /// The median time from submission to end over a repetition's runs, in milliseconds.
     pub ms_p50: SampleSpread,
     /// The bare client's median time.
     pub bare_ms_p50: SampleSpread,
-    /// The pairwise ratio of the runtime's median time to the bare client's.
+    /// The ratio of the runtime's median time to the bare client's, per repetition.
     pub ratio_of_p50: SampleSpread,
 }
 

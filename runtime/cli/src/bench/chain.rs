@@ -1,9 +1,9 @@
 //! `bench chain`: jobs with one agent that takes many sequential steps, each durable before the next.
 //!
-//! A step is a scripted model response, or the tool call that it requests. The benchmark measures the wait between
-//! steps, since a step can start only once the previous one is on disk. The floor does the same with a plain file: the
-//! same number of writers share their syncs, and each appends its next frame and blobs once its previous frame is
-//! synced.
+//! A step is a scripted model response, or the tool call that it requests. The benchmark measures the wait
+//! between steps, since a step can start only once the previous one is on disk. The baseline (the floor) does
+//! the same with a plain file: the same number of writers share their syncs, and each appends its next frame
+//! and blobs once its previous frame is synced.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -45,7 +45,7 @@ pub struct ChainCost {
     /// Steps per second if the disk were the only cost, with as many writers appending the same frames to one plain
     /// file.
     pub floor_steps_per_second: SampleSpread,
-    /// The pairwise ratio of the runtime's rate to the floor's.
+    /// The ratio of the runtime's rate to the floor's, per repetition.
     pub ratio_to_floor: SampleSpread,
 }
 
@@ -117,10 +117,10 @@ async fn run_repetition(
     })
 }
 
-/// Writes a scripted model for each concurrent job. For every repetition, it requests a tool repeatedly and then gives
-/// an answer.
+/// Writes a model script for each concurrent job, and returns the models' names. In every repetition, the
+/// model makes a series of tool calls and then answers.
 fn models(dir: &Path, options: &BenchOptions) -> Result<Vec<String>, UserError> {
-    // An agent that repeats the same call would be stopped as stalled.
+    // Vary the arguments, because an agent that repeats the same call is stopped as stalled.
     let calls = (0..options.n / 2).map(|step| {
         format!("[[rules]]\ntimes = 1\ntool_calls = [{{ tool = \"list_files\", args = {{ after = \"{step}\" }} }}]\n")
     });

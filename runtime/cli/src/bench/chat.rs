@@ -1,8 +1,8 @@
 //! A loopback chat server with a fixed latency, and a minimal client for it.
 //!
-//! The server infers a conversation's progress from its number of tool results. It requests a tool until one call
-//! remains, and uses that to post an empty answer. It can block its responses, so that a job waits until everything
-//! that is measured with it is ready. It also acts as a trace collector that discards the traces.
+//! The server infers a conversation's progress from its number of tool results. Every response calls a tool,
+//! and the last call posts an empty answer. The server can block its responses, so that a job waits until the
+//! rest of a measurement is set up. It also acts as a trace collector that discards the traces.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -182,8 +182,8 @@ impl ChatServer {
     }
 }
 
-/// Disables Nagle's algorithm. Otherwise a small request waits for the acknowledgement of the previous one, and the
-/// benchmark measures that.
+/// Disables Nagle's algorithm. Otherwise a small request waits for the acknowledgement of the previous one,
+/// and that delay would be measured.
 fn disable_nagle(stream: &TcpStream) {
     // If this fails, the socket is slower, which shows in the results.
     let _ = stream.set_nodelay(true);
@@ -235,7 +235,7 @@ fn respond(body: Bytes, requests: &RecordedRequests, tool_calls: usize) -> Respo
     let mut offered = request["tools"].as_array().into_iter().flatten();
     let has_own_tool = offered.any(|tool| tool["function"]["name"] == BUNDLE_TOOL);
     let (tool, arguments) = if done + 1 < tool_calls {
-        // An agent that repeats the same call would be stopped as stalled.
+        // Vary the arguments, because an agent that repeats the same call is stopped as stalled.
         let tool = if has_own_tool { BUNDLE_TOOL } else { "list_files" };
         (tool, json!({ "after": done.to_string() }))
     } else {

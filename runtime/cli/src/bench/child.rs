@@ -29,7 +29,7 @@ pub(super) struct ChildDaemon {
     child: Child,
     /// The JSON that the daemon printed when it started listening.
     ready: Value,
-    /// The admin's API key; empty if an earlier daemon created it.
+    /// The admin's API key. Empty if an earlier daemon on the same data directory created the key.
     key: String,
     /// Standard output, held open because the daemon prints more when it exits.
     _stdout: Lines<BufReader<ChildStdout>>,
@@ -144,7 +144,7 @@ pub(super) async fn submit(services: &CallerServices, spec: JobSpec) -> Result<J
 
 /// Waits for a daemon's job to end.
 pub(super) async fn wait_for_end(services: &CallerServices, job_id: JobId) -> Result<JobEnd, UserError> {
-    // No journal is this long, so no frames are sent before the end.
+    // Start beyond the end of any journal, so that only the final update is sent.
     let mut updates = services.jobs.watch(job_id, u64::MAX).await?;
     while let Some(update) = updates.next().await {
         if let JobUpdate::Ended(end) = update? {

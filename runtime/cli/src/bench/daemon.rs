@@ -1,9 +1,10 @@
 //! `bench daemon`: small jobs on a real daemon, with and without many signals.
 //!
-//! Two daemons run as children of the benchmark, and one of them is given the signals over HTTP. They alternate in
-//! running the same jobs, one at a time, for a tenant with a budget. Each job recalls knowledge, calls a model twice,
-//! runs a sandboxed tool of its bundle, and passes a check, which is evidence for the signals that it was shown. The
-//! CPU time is the daemon's own, excluding the programs' processes and the client.
+//! Two daemons run as children of the benchmark, and one of them is given the signals over HTTP. They take
+//! turns running the same jobs, one at a time, for a tenant with a budget. Each job recalls knowledge, calls
+//! a model twice, runs a sandboxed tool of its bundle, and passes a check, whose result counts as evidence
+//! for the recalled signals. The CPU time is the daemon's own, excluding the programs' processes and the
+//! client.
 
 use std::path::{Path, PathBuf};
 
@@ -70,7 +71,7 @@ pub struct DaemonCost {
     pub signals: usize,
     /// Whether the signals are in the jobs' scope.
     pub same_scope: bool,
-    /// Signals shown to the jobs that reported an outcome, in total.
+    /// The total number of signals shown to jobs that reported an outcome.
     pub exposures: u64,
     /// The daemon's CPU time per job, in milliseconds.
     pub cpu_ms_per_job: SampleSpread,
@@ -185,7 +186,7 @@ impl KnowledgeBenchDaemon {
             let job_id = submit(&self.client, parse(spec)?).await?;
             require_success(wait_for_end(&self.client, job_id).await?)?;
         }
-        // Listing waits for the read models, whose cost belongs to the jobs.
+        // A listing waits until the query tables are written, which is part of the jobs' cost.
         let newest = JobFilter {
             rows_max: 1,
             ..JobFilter::default()
@@ -231,7 +232,7 @@ fn write_fixture(options: &DaemonOptions, server: &ChatServer) -> Result<TempDir
     Ok(folder)
 }
 
-/// Returns the scope of a signal: the jobs' scope, or one of 200 others in 20 trees.
+/// Returns the scope of a signal: the jobs' scope, or one of 200 other scopes under 20 top-level ones.
 fn scope_of(number: usize, options: &DaemonOptions) -> String {
     if options.same_scope {
         return SCOPE.to_owned();

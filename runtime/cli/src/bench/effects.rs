@@ -1,6 +1,7 @@
 //! `bench effects`: the cost of the ledger, the policy and waiting for approval, on real daemons with knowledge on.
 //!
-//! Every task is a shell script that calls the tool its job's goal names. Two daemons differ only in their policy.
+//! Every task is a shell script that calls the tool named in its job's goal. The two daemons differ only in
+//! their policy.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -23,7 +24,7 @@ use super::{BenchOptions, SampleSpread, parse, require_success, write_tree};
 /// Number of rules in the policy. Each is evaluated for every call, and none matches.
 const RULES: usize = 100;
 
-/// A script that makes the number of sequential calls in its goal.
+/// A script that makes as many sequential calls as its goal specifies.
 const CALLER: &str = r#"
 read -r task
 goal=${task#*\"goal\":\"}
@@ -37,7 +38,7 @@ done
 echo '{"finish":"done"}'
 "#;
 
-/// The cost of calls that write or that a policy decides.
+/// The cost of write calls and of policy evaluation.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct EffectCost {
     /// `effects`.
@@ -60,8 +61,8 @@ pub struct EffectCost {
     pub ratio_to_no_rules: SampleSpread,
     /// Tasks per job that wait for approval.
     pub waiting: usize,
-    /// Growth of the daemon's resident memory per waiting task, in a job that still runs another task, once the store has dropped
-    /// its cached copy of the job.
+    /// Growth of the daemon's resident memory per waiting task. Measured while the job still runs another
+    /// task, after the store has dropped its cached copy of the job.
     pub bytes_per_waiting_task: f64,
 }
 
@@ -162,7 +163,7 @@ impl EffectsBenchDaemon {
     /// Starts a job whose tasks wait for approval, and returns the daemon's resident memory.
     async fn park(&self, tasks: usize) -> Result<f64, UserError> {
         let items: Vec<String> = (0..tasks).map(|item| format!("item {item}")).collect();
-        // A job with nothing else to do would pause, and hold no memory at all.
+        // Keep one task busy: a job with only waiting tasks would pause, and hold no memory at all.
         let nodes = json!([
             { "id": "busy", "kind": "agent", "role": "sleeper" },
             { "id": "work", "kind": "map", "role": "mapper", "items": items },
@@ -190,7 +191,8 @@ impl EffectsBenchDaemon {
             }
         }
         self.wait_for_read_models().await?;
-        // The store drops its cached copy of the job after 1 ms per task. Smaller jobs are within the noise anyway.
+        // Wait for the store to drop its cached copy of the job, which happens after 1 ms per task. For
+        // smaller jobs the copy is within the noise anyway.
         tokio::time::sleep(Duration::from_micros(1300 * tasks as u64)).await;
         Ok(resident_bytes_of(&self.daemon.pid()))
     }

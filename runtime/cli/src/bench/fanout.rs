@@ -37,11 +37,13 @@ pub struct FanoutCost {
     pub frames: usize,
     /// The disk's limit: the same bytes, written to a plain file and synced in the same batches.
     pub floor_tasks_per_second: SampleSpread,
-    /// The pairwise ratio of the runtime's rate to the floor's.
+    /// The ratio of the runtime's rate to the floor's, per repetition.
     pub ratio_to_floor: SampleSpread,
-    /// The rate with one sync per round of workers: the same bytes in `n / parallel` batches.
+    /// The rate of a plain file that is synced once per round of workers: the same bytes in `n / parallel`
+    /// batches.
     pub round_floor_tasks_per_second: SampleSpread,
-    /// The pairwise ratio of the runtime's rate to the round floor's. Above 1 if several rounds share a sync.
+    /// The ratio of the runtime's rate to `round_floor_tasks_per_second`, per repetition. Above 1 if several
+    /// rounds share a sync.
     pub ratio_to_round_floor: SampleSpread,
 }
 
@@ -77,7 +79,7 @@ async fn run_repetition(rig: &BenchRig, options: &BenchOptions) -> Result<Fanout
     let took = rig.clock.mono().saturating_sub(started);
     let cpu = cpu_seconds() - cpu_before;
     let peak = peak_bytes();
-    // A lead appends frames sequentially, so each frame is its own batch.
+    // The job's lead appends frames sequentially, so each frame is its own batch.
     let batches = Batches::from_encoded(rig.encoded_journal(run.job_id).await?);
     let floor = batches.time_write(&rig.dir, &*rig.clock)?;
     let rounds = batches.split_evenly(options.n.div_ceil(options.parallel.max(1)));

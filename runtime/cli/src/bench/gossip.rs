@@ -1,10 +1,10 @@
 //! `bench gossip`: the time for one node's new knowledge to reach all nodes of a fleet.
 //!
-//! The nodes share one process, but everything between them is real: CA certificates, loopback links, signed facts and,
-//! in a small fleet, stores on disk. A run ends on one node, and its outcome is visible on another once a recall there
-//! reads it, as it would at an agent's start. A node is queried only after a message arrives, and receipts have
-//! millisecond timestamps, so neither the queries nor their syncs are measured. Polling would slow the nodes down, and
-//! an outcome reaches the stores later than it reaches the next run.
+//! The nodes share one process, but everything between them is real: CA certificates, loopback links, signed
+//! facts and, in a small fleet, stores on disk. A run ends on one node, and its outcome counts as visible on
+//! another node once a recall there reflects it. The stores are not inspected, because recalls see an outcome
+//! before it is stored. A node is queried only when a message arrives, because polling would slow it down.
+//! Times are taken from the receipts' millisecond timestamps, so they exclude the queries and their syncs.
 
 use std::path::Path;
 use std::time::Duration;
@@ -31,7 +31,8 @@ const TARGET_IN_MEMORY_MS: f64 = 20.0;
 /// The p99 target with message loss.
 const TARGET_WITH_LOSS_MS: f64 = 2000.0;
 
-/// The delay before each measurement, in which work left by the previous one and by the run's start finishes.
+/// The delay before each measurement, which lets background work from the previous measurement and from the
+/// run's start finish.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// The period over which idle traffic is measured: eight gossip rounds.
@@ -49,14 +50,14 @@ pub struct GossipLatency {
     /// Time from the end of a run until recalls on all other nodes read its outcome.
     pub visible_ms: SampleSpread,
     pub visible_ms_p99: f64,
-    /// The target.
+    /// The upper limit that `visible_ms_p99` should meet.
     pub visible_ms_p99_max: f64,
     /// The part of `visible_ms` until the outcome is durable on its own node. It is sent to peers only after that.
     pub durable_ms: SampleSpread,
     /// Like `visible_ms`, but with 10 % of messages lost.
     pub lossy_visible_ms: SampleSpread,
     pub lossy_visible_ms_p99: f64,
-    /// The target.
+    /// The upper limit that `lossy_visible_ms_p99` should meet.
     pub lossy_visible_ms_p99_max: f64,
     /// Bytes sent to each peer per outcome.
     pub message_bytes: usize,

@@ -25,9 +25,10 @@ pub struct IdleRow {
     pub agents: usize,
     /// The process's memory growth divided by the number of agents. Includes fixed costs, mainly the store's caches.
     pub bytes_per_agent: f64,
-    /// The marginal cost: the growth per added agent between a tenth of the agents and all of them.
+    /// The marginal cost: the memory growth per added agent, from a run with a tenth of the agents to one
+    /// with all of them.
     pub bytes_per_further_agent: f64,
-    /// The target.
+    /// The target for the memory per agent.
     pub bytes_per_agent_max: f64,
 }
 
@@ -86,7 +87,7 @@ async fn measure_in_child(program: &Path, dir: &Path, agents: usize) -> Result<f
 /// growth in bytes.
 pub async fn parked(dir: &Path, agents: usize) -> Result<f64, UserError> {
     let rig = BenchRig::with_documents(dir, "idle", agents).await?;
-    // Run a small job first, to exclude the parts of the supervision tree that every job needs.
+    // Run a small job first, so that the supervision tree's one-time allocations are not measured.
     let mut warm = rig.node.submit(noop_job(8, 8)?).await?;
     warm.watch.end().await;
     let spec = parked_job(&rig.dir)?;

@@ -1,8 +1,9 @@
 //! Interleaved measurement of two variants of the same work.
 //!
-//! On a shared machine, the noise of single measurements exceeds the difference being tested. Each round therefore runs
-//! the variants in the order A, B, B, A, so that steady drift and leftover background work affect both equally. With
-//! pairs in a fixed order, the second variant would always pay for the first one's leftovers.
+//! On a shared machine, the noise of single measurements exceeds the difference being tested. Each round
+//! therefore runs the variants in the order A, B, B, A, so that steady drift and leftover background work
+//! affect both equally. In a fixed order, the second variant would always be slowed by the first one's
+//! background work.
 
 use std::sync::Arc;
 
@@ -61,8 +62,9 @@ where
     Ok(turns)
 }
 
-/// Executes `runs` concurrently and returns their median duration in seconds. Each is spawned as a task. Otherwise the
-/// benchmark's thread would wake for every frame of an in-process job, but for none of a daemon's.
+/// Executes `runs` concurrently and returns their median duration in seconds. Each run is spawned as a task,
+/// because the benchmark's thread would otherwise be woken for every frame of an in-process job but not of a
+/// daemon's job, which would skew the comparison.
 pub(super) async fn time_concurrently<F>(
     clock: &Arc<dyn Clock>,
     runs: impl Iterator<Item = F>,

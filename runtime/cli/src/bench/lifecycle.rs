@@ -33,7 +33,7 @@ pub struct LifecycleCost {
     pub appends_per_commit: f64,
     /// The disk's limit: the same bytes, written to a plain file and synced in batches of `appends_per_commit`.
     pub floor_jobs_per_second: SampleSpread,
-    /// The pairwise ratio of the runtime's rate to the floor's.
+    /// The ratio of the runtime's rate to the floor's, per repetition.
     pub ratio_to_floor: SampleSpread,
 }
 

@@ -50,8 +50,8 @@ impl CpuTimes {
         }
     }
 
-    /// Returns the CPU seconds that both processes have used since `before`. A thread that has exited since then had
-    /// long been idle, so it counts as zero.
+    /// Returns the CPU seconds that both processes have used since `before`. A thread that has exited in
+    /// between counts as zero, because threads exit only after a long idle time.
     pub(super) fn since(&self, before: &Self) -> f64 {
         self.own - before.own + self.other_since(before)
     }

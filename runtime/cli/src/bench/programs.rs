@@ -1,5 +1,5 @@
-//! `bench programs`: one job whose tasks are filters (`cat`), compared with spawning the filter directly, and with
-//! spawning it in a task's sandbox without a job.
+//! `bench programs`: one job whose tasks each run a text filter (`cat`). The two baselines spawn the filter
+//! without a job: directly, and in a task's sandbox.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -31,11 +31,11 @@ pub struct ProgramsCost {
     pub starts_per_second: SampleSpread,
     /// The rate when the program is spawned directly, with the same input and concurrency.
     pub bare_per_second: SampleSpread,
-    /// The pairwise ratio of the job's rate to the bare rate.
+    /// The ratio of `starts_per_second` to `bare_per_second`, per repetition.
     pub ratio_to_bare: SampleSpread,
     /// The rate when the runtime spawns and sandboxes the program without a job, at the same concurrency.
     pub confined_per_second: SampleSpread,
-    /// The pairwise ratio of the confined rate to the bare rate.
+    /// The ratio of `confined_per_second` to `bare_per_second`, per repetition.
     pub confined_to_bare: SampleSpread,
     /// The runtime's own CPU time per program.
     pub cpu_us_per_program: SampleSpread,

@@ -1,10 +1,10 @@
 //! `bench serve`: the overhead of calling a daemon over HTTP instead of an embedded node.
 //!
-//! The daemon is a child process of this executable. It and the embedded node have the same configuration and start
-//! with empty data directories. They run the same jobs alternately, so each result is a comparison within one round.
-//! CPU time covers both processes, except for the thread that runs the model server and the daemon's callers: a
-//! caller's cost depends on its client, and is reported separately. The cost of the daemon's metrics is included,
-//! although an embedded node records none.
+//! The daemon is a child process of this executable. It and the embedded node have the same configuration and
+//! start with empty data directories. They run the same jobs alternately, and are compared within each round.
+//! CPU time covers both processes, except for the thread that runs the model server and the daemon's HTTP
+//! clients. The clients' cost depends on their implementation, and is reported separately. The cost of the
+//! daemon's metrics is included, although an embedded node records none.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -78,7 +78,8 @@ pub async fn serve(options: &ServeOptions) -> Result<ServeCost, UserError> {
     let agents = Box::pin(jobs::agents(&pair, options)).await?;
     let tasks = Box::pin(jobs::tasks(&pair, options)).await?;
     pair.stop().await?;
-    // Use a fresh pair, because the rest measures only the daemon, including its memory.
+    // Start a fresh daemon and node, because the remaining benchmarks measure only the daemon, including its
+    // memory.
     let pair = Box::pin(HostPair::start(options)).await?;
     let served = ServeCost {
         bench: "serve",
@@ -207,7 +208,7 @@ fn config(options: &ServeOptions, server: &ChatServer) -> serde_json::Value {
             "jobs_max": options.agents + 1,
             "agents_max": options.agents,
             "connections_max": options.agents + options.watchers + EXTRA_CONNECTIONS,
-            // One key makes all requests.
+            // Effectively disable the rate limit, because all requests use the same key.
             "requests_per_second_max": 1_000_000,
             "folders": { DOCUMENTS: DOCUMENTS },
         },

@@ -1,9 +1,10 @@
 //! `bench watched`: the CPU overhead of metrics and traces.
 //!
-//! Two in-process nodes run the same work alternately. Two daemons cannot be used, because a daemon always has metrics.
-//! A process's recorder cannot be replaced, so the daemon's recorder is installed behind a switch. It is scraped once
-//! per measurement, as Prometheus would. Traces go to a collector that discards them, and a measurement ends when the
-//! collector has received the last one. A real collector is another process, so its thread is not counted.
+//! Two in-process nodes run the same work alternately. Daemons cannot be used, because a daemon always has
+//! metrics. A process's global recorder cannot be replaced, so one that can be switched on and off is
+//! installed. It is scraped once per measurement, as Prometheus would. Traces go to a collector that discards
+//! them, and a measurement ends when the collector has received the last one. The collector's thread is not
+//! counted, because a real collector is a separate process.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -100,7 +100,8 @@ fn answer(
     console: &mut Console,
 ) -> Result<u8, CommandFailure> {
     let answer_to = |view: &CallView| {
-        // A call keeps its ID when it is edited, so that ID does not identify what the approver has seen.
+        // Require an approval ID. A call keeps its ID when its arguments are edited, so a call ID does not
+        // identify what the approver has seen.
         let approval = view.row.approval.as_ref();
         let Some(approval) = approval.filter(|_| !id.starts_with(&format!("{}_", ToolCallId::PREFIX))) else {
             let message =

@@ -132,7 +132,8 @@ async fn all_versions(jobs: &dyn JobReads, job_id: JobId) -> Result<Vec<ListedVe
             let by = change.filter(|change| change.by != row.version.owner);
             let proposer = by.and_then(|change| owners.get(&change.by));
             ListedVersion {
-                // Posted by this job, even if the task reused earlier work before it was redone.
+                // This job posted the version, even if its task first reused earlier work and was then
+                // redone.
                 reused_from: None,
                 proposer: proposer.map(|task| task.node.clone()),
                 ..ListedVersion::new(row, task)
@@ -147,7 +148,7 @@ async fn all_versions(jobs: &dyn JobReads, job_id: JobId) -> Result<Vec<ListedVe
         }
         let made = earlier[&reuse.job_id].get(&reuse.task_id);
         let made = made.map_or(&[][..], Vec::as_slice);
-        // Later versions by the original task were not reused.
+        // Omit the versions that the original task posted after the one that was reused.
         let taken = made.iter().rposition(|row| Some(row.version.body) == task.output);
         let taken = taken.map_or(&[][..], |last| &made[..=last]);
         versions.extend(
@@ -159,7 +160,8 @@ async fn all_versions(jobs: &dyn JobReads, job_id: JobId) -> Result<Vec<ListedVe
     Ok(versions)
 }
 
-/// Returns an earlier job's artifact versions by task. Empty if the caller can no longer find that job.
+/// Returns an earlier job's artifact versions by task. Empty if that job is gone or not visible to the
+/// caller.
 async fn versions_by_task(
     jobs: &dyn JobReads,
     job_id: JobId,

@@ -251,7 +251,8 @@ fn print_report(
     Ok(0)
 }
 
-/// Loads the settings of a command that never uses a daemon. A typed `--server` has already been rejected.
+/// Loads the settings of a command that never uses a daemon. A `--server` on the command line has already
+/// been rejected.
 pub(super) fn load_local_settings(
     common: &GlobalOptions,
     command: &str,

@@ -104,7 +104,7 @@ fn check(dir: &Path, call: &CliInvocation, console: &mut Console) -> Result<u8, 
     Ok(0)
 }
 
-/// Converts an error to a violation that applies to a whole file.
+/// Converts an error to a diagnostic for a whole file.
 fn file_violation(file: &str, problem: UserError) -> BundleDiagnostic {
     BundleDiagnostic {
         file: file.to_owned(),
@@ -127,8 +127,8 @@ fn policy_warnings(bundle: &Bundle) -> Vec<BundleDiagnostic> {
     warnings.unwrap_or_default()
 }
 
-/// Loads a bundle from a directory, or by name from the daemon. If both exist, the directory wins unless `--server` was
-/// typed.
+/// Loads a bundle from a directory, or by name from the daemon. If both exist, the directory wins unless
+/// `--server` is on the command line.
 fn resolve_bundle(common: &GlobalOptions, named: Option<&Path>) -> Result<Bundle, CommandFailure> {
     let Some(named) = named else {
         if common.asks_server {
@@ -242,7 +242,7 @@ fn tools_table(bundle: &Bundle) -> Table {
     table
 }
 
-/// Lists the tools that write, with their means of recovery.
+/// Lists the write tools, with the way in which each is recovered after a crash.
 fn write_tools_table(bundle: &Bundle) -> Table {
     let mut table = tables::table(["WRITE TOOL", "EFFECT", "KEY", "PROBE", "UNDO"]);
     for (name, tool) in bundle.tools.iter().filter(|(_, tool)| tool.effect.writes()) {
@@ -338,7 +338,7 @@ struct BundleListRow {
     is_in_use: bool,
     /// The number of recent local jobs that used this version, or `None` if the jobs were not read.
     jobs: Option<u64>,
-    /// `None` for a bundle whose directory the operator has listed.
+    /// `None` for a bundle that is loaded from a directory in `serve.bundles`.
     address: Option<String>,
 }
 

@@ -46,7 +46,7 @@ pub(super) fn list_in(
     })
 }
 
-/// Prints the call whose ID starts with `id`; `kind` is the prefix to assume if it has none.
+/// Prints the call whose ID starts with `id`. `kind` is the type prefix to assume if `id` has none.
 pub(super) fn show(
     common: &GlobalOptions,
     id: &str,

@@ -37,7 +37,7 @@ mod screen;
 /// A line of this length or more may have been truncated by the terminal.
 const LINE_BYTES_MAX: usize = if cfg!(target_os = "linux") { 4000 } else { 1000 };
 
-/// The maximum time to delay reporting a pause, while waiting for the text that precedes it.
+/// The maximum time for which the report of a pause is delayed, so that the reply's text can be shown first.
 const TEXT_TIMEOUT: Duration = Duration::from_secs(2);
 
 const APPROVAL_HINT: &str = "type `yes`, or `no` with an optional reason";
@@ -76,7 +76,7 @@ struct ChatSession<'a> {
     pending: BTreeSet<u64>,
     /// A paused job that has not yet been reported to the user, and the reason for the pause.
     paused: Option<(JobId, String)>,
-    /// Whether the stream is about to resend the paused job's text, as it does after each pause.
+    /// Whether the stream is about to resend the paused job's reply text, as it does after each pause.
     expects_text: bool,
     /// The approval request that the user is being prompted for.
     prompted_approval: Option<(JobId, ApprovalId)>,
@@ -138,10 +138,10 @@ pub(super) fn chat(
     console: &mut Console,
 ) -> Result<u8, CommandFailure> {
     let mut setting = common.load_settings(None)?;
-    // As with `anthill run`, only the owner can reach an in-process daemon.
+    // Allow self-approval, as `anthill run` does, because only the owner can reach an in-process daemon.
     setting.config.policy.self_approval = true;
     connect::fetch_missing_bundle(&setting, arguments.agent.as_deref())?;
-    // An error here matters only for a new conversation.
+    // Defer any error, because the spec is needed only for a new conversation.
     let spec = turn_job_spec(&arguments);
     let has_settings = arguments.agent.is_some()
         || arguments.model.is_some()
@@ -317,7 +317,8 @@ impl ChatSession<'_> {
                 self.screen.prompt()?;
             }
             tokio::select! {
-                // A conversation does not exist until its first message.
+                // Do not poll for updates before the first message, because the conversation does not exist
+                // yet.
                 Some(update) = updates.next(), if self.seq > 0 || !is_ready => match update? {
                     ConversationUpdate::Entry(entry) => self.handle_entry(&entry, true)?,
                     ConversationUpdate::Text(to, change) => {
@@ -336,7 +337,8 @@ impl ChatSession<'_> {
                 () = signals.next_stop() => {
                     self.screen.echoed_interrupt();
                     let current = self.pending.first().copied();
-                    // With piped input, the current turn may belong to another client.
+                    // Exit if there is no turn to stop. With piped input, also exit if the current turn
+                    // belongs to another client.
                     if current.is_none() || current == stopped || !is_interactive() && current != self.last_sent {
                         return Ok(130);
                     }
@@ -515,7 +517,7 @@ impl ChatSession<'_> {
         } else if is_interactive() || self.last_sent == Some(to) {
             end.text.lines().try_for_each(|line| self.console.line(line))
         } else {
-            // A script reads only the replies to its own lines.
+            // Print it as a notice, so that a script's output contains only the replies to its own messages.
             self.screen
                 .print_notice(&format!("[reply to another message] {}", end.text))
         }

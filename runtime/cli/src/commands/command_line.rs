@@ -1,6 +1,7 @@
 //! Parses a command line.
 //!
-//! Programs may match [`CliCommand`] and the enums below it exhaustively, so those cannot gain variants. New commands go into `CommandAction`.
+//! [`CliCommand`] and its nested enums are public and may be matched exhaustively, so they cannot gain
+//! variants. New commands go into `CommandAction`.
 
 use std::ffi::OsString;
 
@@ -114,7 +115,8 @@ fn parse_matches(
     });
     let mut words: Vec<OsString> = arguments.into_iter().collect();
     if words.len() == 1 {
-        // clap counts a variable such as `ANTHILL_CONFIG` as an argument, and would report a missing command.
+        // Show the help explicitly. clap counts a variable such as `ANTHILL_CONFIG` as an argument, and would
+        // report a missing command instead.
         words.push("-h".into());
     }
     let program = words.first().cloned().unwrap_or_default();
@@ -137,8 +139,9 @@ fn is_server_typed(matches: &ArgMatches) -> bool {
     matches.value_source("server") == Some(ValueSource::CommandLine)
 }
 
-/// Rejects a typed `--server` for commands that would ignore it and run locally. `ANTHILL_SERVER` is accepted, since it
-/// is set for all commands and is simply ignored by local ones. `doctor` supports both modes.
+/// Rejects `--server` on the command line of commands that would ignore it and run locally. `ANTHILL_SERVER`
+/// is accepted, since it applies to all commands and local ones simply ignore it. `doctor` supports both
+/// modes.
 fn reject_unused_server(matches: &ArgMatches) -> Result<(), clap::Error> {
     let Some((name, below)) = matches.subcommand() else {
         return Ok(());

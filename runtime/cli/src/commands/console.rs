@@ -11,7 +11,7 @@ use crate::commands::GlobalOptions;
 use crate::console::{CommandFailure, Console};
 use crate::{blocking, connect, display};
 
-/// Prints a sign-in link, and opens it if `is_opened`.
+/// Prints a sign-in link, and opens it in a browser if `is_opened` is set.
 pub(super) fn open(
     common: &GlobalOptions,
     is_opened: bool,
@@ -41,7 +41,8 @@ pub(super) fn open(
     serve_with(&setting, console, async |console| show(console).await.map(drop))
 }
 
-/// Opens a link through a private file, because a command line is visible to every user of the machine.
+/// Opens a link in a browser. The link is passed through a private file, because every user of the machine
+/// can read command lines.
 #[expect(clippy::disallowed_methods, reason = "the user's choice of browser")]
 pub(super) fn open_in_browser(link: &str) -> io::Result<()> {
     let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());

@@ -1,7 +1,7 @@
 //! `anthill demo`: two nodes answer support tickets, through a crash, an approval and a kill.
 //!
-//! The nodes are ordinary daemons, and the project is an ordinary bundle. Only the faults are staged. The demo serves a
-//! shop and a mock model, and reports the requests that those two counted.
+//! The nodes are ordinary daemons, and the project is an ordinary bundle. Only the faults are staged. The
+//! demo runs a mock shop and a mock model, and reports the requests that they received.
 
 mod mock_model;
 mod nodes;
@@ -62,7 +62,8 @@ pub(super) fn demo(
         let mut nodes = ["one", "two"].map(|name| DemoNode::new(scratch.path(), name, servers.address));
         let story = DemoScenario::new(DemoScreen::new(console), Arc::clone(&servers.counts));
         let ended = tokio::select! {
-            // Ctrl-C reaches the nodes too, and must not be reported as their failure.
+            // Check for a signal first: Ctrl-C also stops the nodes, which must not be reported as their
+            // failure.
             biased;
             () = signals.next_stop() => Ok(false),
             told = Box::pin(story.play(&mut nodes, specs)) => told.map(|()| true),

@@ -42,10 +42,10 @@ const SYNC_SAMPLES: usize = 16;
 
 const SYNC_BYTES: usize = 4096;
 
-/// With a lower limit, file descriptors are likely to run out.
+/// The open-file limit below which file descriptors are likely to run out.
 const OPEN_FILES_MIN: u64 = 1024;
 
-/// An older price table may be out of date.
+/// The age in days beyond which a price table may be out of date.
 const PRICE_DAYS_MAX: u64 = 90;
 
 /// 2024-01-01. An earlier time means that the clock is not set.
@@ -253,7 +253,8 @@ fn host_lists(checked: io::Result<()>) -> DoctorCheck {
     }
 }
 
-/// Reports whether the commands of a workspace behave as they do in its project.
+/// Reports whether workspace commands can run at the project's own path and with their own loopback
+/// interface.
 fn workspaces() -> DoctorCheck {
     match anthill_programs::check_views() {
         Ok(()) => DoctorCheck::new(
@@ -351,7 +352,7 @@ fn fleet_credentials(dir: &Path, clock: &Arc<dyn Clock>) -> Option<DoctorCheck> 
     opened.err().map(|problem| DoctorCheck::failed("fleet", problem))
 }
 
-/// Warns about folders and bundles that several tenants share because the entry lists no tenants.
+/// Warns about configured folders and bundles that all tenants share because their entries list no tenants.
 fn shared_entries_check(config: &Config) -> Option<DoctorCheck> {
     let dir = &config.data.dir;
     let serve = &config.serve;

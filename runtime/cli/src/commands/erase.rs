@@ -73,7 +73,7 @@ pub(super) fn erase(
         Ok(erasing.await?)
     })?;
     if matches!(arguments.kind, SubjectKind::User) && arguments.tenant.is_none() {
-        // The erasure's result must be shown even if this fails.
+        // Ignore errors, because the erasure's result must be shown in any case.
         let tenants = blocking::block_on(tenants_with_jobs(&setting, &arguments.name)).unwrap_or_default();
         if !tenants.is_empty() && (arguments.yes || report.erasure.jobs == 0 || tenants.len() > 1) {
             let names = Vec::from_iter(tenants).join(", ");

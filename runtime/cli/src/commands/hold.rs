@@ -95,7 +95,7 @@ pub struct HoldOptions {
     pub tenant: Option<TenantId>,
 }
 
-/// A hold's scope as typed on the command line.
+/// A hold's scope, as given on the command line.
 #[derive(Debug, Clone)]
 pub enum ScopeArgument {
     /// A scope that needs no job lookup. This includes a full job ID, so that a hold on a deleted job can still be

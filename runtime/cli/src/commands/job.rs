@@ -132,8 +132,8 @@ pub(super) fn job_status_label(job: &JobView) -> &'static str {
     }
 }
 
-/// Returns the label for a task's status. The journal records a task as running until its next attempt, even if its job
-/// has stopped.
+/// Returns the label for a task's status. It also depends on the job, because the journal records a task as
+/// running until its next attempt, even if its job has stopped.
 pub(super) fn task_status_label(job: &JobView, task: &TaskRow) -> String {
     match task.status {
         TaskStatus::Running if is_orphaned(job) => "stopped".to_owned(),
@@ -150,7 +150,7 @@ pub(super) fn status_reason(job: &JobView) -> Option<String> {
     job.row.reason.map(|reason| reason.to_string())
 }
 
-/// Returns a job as JSON, adding the score derived from its sums and whether its process is gone.
+/// Returns a job as JSON, with two derived fields: its mean score, and whether its process is gone.
 pub(super) fn job_json(job: &JobView) -> Value {
     let mut value = json!(job.row);
     value["score"] = json!(job.row.score.as_ref().map(Score::of));
@@ -227,7 +227,7 @@ async fn show(
             console.line(format!("  why        {}", reason.text))?;
         }
     }
-    // If no task has its own model, the task table shows none, so print the job's.
+    // The task table shows only models that were chosen per task. If there are none, print the job's model.
     if job.row.spent.tokens_in > 0 && tasks.iter().all(|task| task.model.is_none()) {
         let submitted = jobs.spec(job_id).await?;
         if let Some(spec) = submitted {
@@ -274,8 +274,8 @@ async fn show(
     Ok(0)
 }
 
-/// Returns the command or remedy that would resume a job, if there is one. For a held job, only the `why` query
-/// provides it.
+/// Returns the command or remedy that would resume a job, if there is one. For a held job, it comes from the
+/// `why` query.
 async fn next_step(
     jobs: &dyn JobReads,
     job: &JobView,
@@ -398,7 +398,7 @@ async fn show_team(
     {
         return Ok(());
     }
-    // An older daemon does not have this endpoint.
+    // Ignore errors, because an older daemon does not have this endpoint.
     let restarts = jobs.restarts(job.row.job_id).await.unwrap_or_default();
     for TeamMember { task, job_id, .. } in &members {
         let ids = BTreeSet::from([task.task_id, steps_of(*job_id, task).1]);

@@ -73,7 +73,7 @@ pub enum RoleFlag {
     Operator,
     /// Can also create API keys
     Admin,
-    /// Not a role; parsed only so that the error can name `--approver`
+    /// Not a role; accepted by the parser only so that the error can suggest `--approver`
     #[value(hide = true)]
     Approver,
 }

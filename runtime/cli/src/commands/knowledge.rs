@@ -102,7 +102,7 @@ pub(super) fn perform(
             if let Some(kind) = kind {
                 return benefit::show_kind(&knowledge.benefit().await?, &kind, console);
             }
-            // An older daemon does not count them.
+            // Ignore errors, because an older daemon does not report costs.
             let costs = knowledge.costs().await.unwrap_or_default();
             show_stats(&knowledge.stats().await?, &costs, &setting.call, console)
         }),
@@ -131,7 +131,8 @@ async fn open_reader(
     })
 }
 
-/// Runs `verb` on the daemon's knowledge base, or else on the data directory's while holding its lock.
+/// Runs the operation `verb` on the daemon's knowledge base. Without a daemon, runs it on the data
+/// directory's knowledge base while holding its lock.
 async fn with_knowledge_control<T>(
     setting: &CommandContext,
     tenant: Option<TenantId>,
@@ -230,7 +231,8 @@ async fn list(
     Ok(0)
 }
 
-/// Formats the number of observed runs, plus the weight in runs of any evidence shipped with anthill.
+/// Formats the number of observed runs, plus any prior evidence shipped with anthill as an equivalent number
+/// of runs.
 fn format_runs(seen: f64, shipped: Option<u16>) -> String {
     match shipped {
         Some(shipped) if shipped > 0 => format!("{seen:.1} + {shipped} shipped"),
@@ -258,9 +260,9 @@ fn shorten_for_cell(said: &str) -> String {
     display::shortened(&said, BODY_CHARS_MAX)
 }
 
-/// Formats a success rate, clamped to the range 0 to 1. The estimate is the sum of a normally distributed baseline and
-/// gain, so it and its interval can exceed that range. The knowledge base needs the raw values, but they would confuse
-/// readers.
+/// Formats a success rate, clamped to the range 0 to 1. The estimate is the sum of a baseline and a gain that
+/// are both normally distributed, so it and its interval can fall outside that range. The knowledge base
+/// needs the raw values, but they would confuse users.
 fn format_rate(value: f64) -> String {
     format!("{:.3}", value.clamp(0.0, 1.0))
 }
@@ -495,7 +497,7 @@ fn export(
     let size = display::count(bytes.len() as u64);
     let told = display::counted(facts as u64, "fact");
     match written {
-        // The export went to standard output, so the summary must not.
+        // The export went to standard output, so print the summary on standard error.
         WriteDestination::ToOutput => notices::notice(&format!("{told}, {size} bytes")),
         WriteDestination::ToFile if console.is_json() => {
             console.document(&json!({ "facts": facts, "bytes": bytes.len() }))?;

@@ -1,8 +1,8 @@
 //! `anthill mcp`: the MCP server on standard input and output.
 //!
-//! If no daemon is running, it starts one in its own process, with a socket and no HTTP API. Hooks, commands and other
-//! sessions on the same data directory then use that daemon. Each call reconnects, so another session takes over when
-//! the hosting one ends.
+//! If no daemon is running, it starts one in its own process, with a socket and no HTTP API. Hooks, commands
+//! and other MCP sessions on the same data directory then use that daemon. Each call reconnects, so when the
+//! session that hosts the daemon ends, another session starts a new one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,8 @@ use crate::{blocking, boot, connect};
 const CONNECT_TRIES: u32 = 6;
 const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Limits the embedded daemon's drain, during which the client's next session cannot use the data directory.
+/// The maximum drain time of the embedded daemon. It is short, because the client's next session cannot use
+/// the data directory until the drain ends.
 const DRAIN_MS_MAX: u64 = 20_000;
 
 /// Serves one client until it closes standard input, or until an OS signal arrives.
@@ -67,7 +68,8 @@ pub(super) fn serve(common: &GlobalOptions, tenant: Option<&TenantId>) -> Result
         if let Some(daemon) = hosted {
             Box::pin(daemon.stop(|_| {})).await?;
         }
-        // After a signal, the runtime would wait for the thread that reads standard input.
+        // After a signal, kill the process: a normal shutdown would wait for the thread that is blocked
+        // reading standard input.
         served.unwrap_or_else(|| kill_process())?;
         Ok(0)
     })

@@ -1,9 +1,9 @@
 //! `anthill node`: manages the membership of a fleet or cluster.
 //!
-//! The commands work on the data directory's `fleet` folder, and a running daemon picks up their changes. No key
-//! therefore crosses a socket, and a node can be prepared before its daemon starts. Only the daemon knows the state of
-//! its links. With `--server`, that daemon creates tokens and revokes nodes. In a cluster, every command goes to a
-//! daemon.
+//! The commands work on the data directory's `fleet` folder, and a running daemon picks up their changes.
+//! This way no private key is sent over a socket, and a node can be prepared before its daemon starts. The
+//! state of links is available only from the daemon. With `--server`, that daemon creates tokens and revokes
+//! nodes. In a cluster, every command goes to a daemon.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -56,8 +56,9 @@ pub enum NodeCommand {
     ///
     /// Its name becomes available again. The machine can join as a new node with a different `--data-dir`.
     ///
-    /// In a cluster, the node also hands its jobs over and accepts no more. Database credentials are full trust: to lock
-    /// an untrusted machine out, also change the database password and then run `anthill node ca rotate`.
+    /// In a cluster, the node also hands its jobs over and accepts no more. Database credentials give full
+    /// access: to lock an untrusted machine out, also change the database password and then run
+    /// `anthill node ca rotate`.
     Revoke {
         /// Node name or ID prefix
         node: String,
@@ -274,9 +275,9 @@ async fn cluster_daemon(setting: &CommandContext) -> Result<CallerServices, Comm
     connect::require_daemon(setting, None).await
 }
 
-/// Checks that the node's fleet address can be bound, and stores `listen` if it is given. Without the check, peers
-/// would connect to whatever else listens there, and only the daemon would report it. `known` is the node's credentials
-/// if it already belongs to a fleet.
+/// Checks that the node's fleet address can be bound, and stores `listen` if it is given. Otherwise peers
+/// could connect to another program on that address, and the conflict would be reported only once the daemon
+/// starts. `known` holds the node's credentials if it already belongs to a fleet.
 async fn configure_listen(
     config: &Config,
     listen: Option<String>,
@@ -288,9 +289,9 @@ async fn configure_listen(
         (Some(configured), _) => (configured, "fleet.listen"),
         (None, told) => (told.as_ref().unwrap_or(&before), "--listen"),
     };
-    // Skip a member's unchanged address, which its own daemon may have bound.
+    // Skip the check for a fleet member whose address is unchanged, because its own daemon may have bound it.
     if known.is_none() || *place != before {
-        // The daemon may have more privileges than this command.
+        // Ignore a permission error, because the daemon may have more privileges than this command.
         let is_final = |error: &io::Error| error.kind() != io::ErrorKind::PermissionDenied;
         if let Some(error) = TcpListener::bind(place).await.err().filter(is_final) {
             return Err(fleet::bind_error(place, &error, key));
@@ -421,7 +422,8 @@ fn load_credentials(config: &Config) -> Result<Credentials, UserError> {
 /// Resolves a node's name or ID prefix to the full hex ID that requests use.
 pub(super) async fn resolve_id(setting: &CommandContext, wanted: &str) -> Result<String, CommandFailure> {
     let rows = fleet_nodes(setting).await?;
-    // A cluster does not list nodes that have left, but their knowledge remains.
+    // Accept a full ID even if it is not listed: a cluster omits nodes that have left, but their knowledge
+    // remains.
     let is_number = wanted.len() == 16 && wanted.bytes().all(|digit| digit.is_ascii_hexdigit());
     match find(&rows, wanted) {
         Ok((number, _)) => Ok(format!("{number:016x}")),

@@ -170,7 +170,7 @@ impl LoadedPolicies {
         }
     }
 
-    /// Fills in a case's missing bundle name and effect class from the bundle.
+    /// Fills in a test case's bundle name and effect class from the bundle, if they are missing.
     fn complete(&self, mut case: Case) -> Case {
         if let Some(roles) = &self.roles {
             case.bundle.get_or_insert_with(|| roles.bundle().name.clone());
@@ -179,8 +179,8 @@ impl LoadedPolicies {
         case
     }
 
-    /// Returns `file` as the loaded bundle's policy, in which the bundle's own tool names are not aliases. `None` if
-    /// there is no bundle.
+    /// Returns `file` as the policy of the loaded bundle, so that names of the bundle's tools are never
+    /// treated as aliases. Returns `None` if there is no bundle.
     fn with_tools(&self, file: &PolicyFile) -> Option<PolicyFile> {
         Some(file.for_bundle(self.roles.as_ref()?.bundle()))
     }

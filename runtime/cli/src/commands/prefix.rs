@@ -81,7 +81,7 @@ pub(super) fn artifact<'a>(
     }
 }
 
-/// Returns the job and task that worked on the row with this label, if the job has such a row.
+/// Returns the job and task that processed the table row with this label, if the job has such a row.
 pub(super) async fn row(
     jobs: &dyn JobReads,
     job_id: JobId,
@@ -110,7 +110,7 @@ pub(super) async fn row(
 pub(super) async fn work(jobs: &dyn JobReads, job_id: JobId, text: &str) -> Result<TaskId, CommandFailure> {
     let rows = jobs.artifacts(job_id).await?;
     let tasks = jobs.tasks(job_id).await?;
-    // Match labels first, because a key such as `1` may also be an ID prefix.
+    // Match row labels first, because a label such as `1` may also be an ID prefix.
     if tasks.iter().any(|task| task.label.as_deref() == Some(text))
         && rows.iter().all(|row| row.version.name != text)
     {
@@ -176,7 +176,8 @@ pub(super) fn task<'a>(tasks: &'a [TaskRow], text: &str) -> Result<&'a TaskRow, 
     }
 }
 
-/// Returns the one call whose call ID or approval ID starts with this text; `kind` is the prefix to assume if it has none.
+/// Returns the only call whose call ID or approval ID starts with `text`. `kind` is the type prefix to assume
+/// if `text` has none.
 pub(super) async fn call(jobs: &dyn JobReads, text: &str, kind: &str) -> Result<CallView, CommandFailure> {
     let named = text.split_once('_').map(|(kind, _)| kind);
     let named = named.filter(|kind| [ApprovalId::PREFIX, ToolCallId::PREFIX].contains(kind));

@@ -80,7 +80,7 @@ fn import(config: &Config, file: &Path, console: &mut Console) -> Result<(), Com
     let date = format_date(modified.map_or(now, |since| Timestamp(Millis::from(since).0).min(now)));
     let table = PriceTable::from_litellm(&text, date)
         .map_err(|error| UserError::new(&codes::PRICES_INVALID, format!("{}: {error}", file.display())))?;
-    // An import also replaces a damaged table, which has no prices to compare.
+    // Ignore errors in loading the old prices, so that an import can replace a damaged table.
     let before = boot::models(config, boot::clock())
         .map(|models| models.prices())
         .unwrap_or_default();
@@ -117,7 +117,7 @@ fn import(config: &Config, file: &Path, console: &mut Console) -> Result<(), Com
     Ok(())
 }
 
-/// Returns the old and new rates at a prompt length for which some rate has dropped, if there is one.
+/// If any rate has dropped, returns the old and new rates for a prompt length at which it has.
 fn lowered_rates(old: &Price, new: &Price) -> Option<[Rates; 2]> {
     let lengths = [old.long, new.long]
         .into_iter()

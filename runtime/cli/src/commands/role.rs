@@ -31,10 +31,11 @@ use crate::invocation::CliInvocation;
 use crate::view::effects::Effects;
 use crate::{blocking, bundles, display, notices};
 
-/// The name of the plan node and role that supply the input file in place of upstream roles.
+/// The name of the helper role, and of its plan node, that supplies the input file in place of upstream
+/// roles.
 const INPUT_NODE: &str = "try-given";
 
-/// The name of the plan node and role that join the outputs for the file's parts.
+/// The name of the helper role, and of its plan node, that joins the outputs for the parts of the input file.
 const JOIN_NODE: &str = "try-joined";
 
 /// Maximum length of a transcript line in text output, in characters.

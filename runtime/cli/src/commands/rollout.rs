@@ -17,7 +17,7 @@ use crate::commands::{GlobalOptions, eval};
 use crate::console::{CommandFailure, Console};
 use crate::{blocking, bundles, connect, display, evals, tables};
 
-/// Maximum number of differing pairs that are printed.
+/// Maximum number of shadow jobs with a different result that are printed.
 const PAIRS_MAX: usize = 10;
 
 /// The subcommands of `anthill bundle rollout`.
@@ -25,7 +25,7 @@ const PAIRS_MAX: usize = 10;
 pub enum RolloutCommand {
     /// Start moving new jobs to a new version; jobs that have started keep theirs
     Start(RolloutStartArguments),
-    /// List the latest rollout of each bundle, or show one with its figures and shadow report
+    /// List the latest rollout of each bundle, or show one with its statistics and shadow report
     Status {
         /// Bundle name
         name: Option<String>,
@@ -39,7 +39,7 @@ pub enum RolloutCommand {
         #[command(flatten)]
         of: BundleOwnerFlags,
     },
-    /// Roll the candidate back, and withdraw what it taught
+    /// Roll the candidate back, and withdraw the lessons learned from it
     Abort {
         /// Bundle name
         name: String,
@@ -64,7 +64,8 @@ pub struct BundleOwnerFlags {
 pub struct RolloutStartArguments {
     /// Bundle name
     name: String,
-    /// Version number of a pushed bundle [default: the newest], or the name under which a new directory is listed
+    /// Version number of a pushed bundle [default: the newest], or the name of the new version's directory in
+    /// `serve.bundles`
     candidate: Option<String>,
     /// First shadow this percentage of new jobs, until you advance
     #[arg(long, value_name = "PERCENT")]
@@ -72,16 +73,17 @@ pub struct RolloutStartArguments {
     /// Budget of all shadows, in US dollars
     #[arg(long, value_name = "USD", default_value_t = 5.0, requires = "shadow")]
     shadow_usd: f64,
-    /// Tenants that get the candidate of a listed bundle first, for all their jobs
+    /// For a bundle in `serve.bundles`: tenants that get the candidate first, for all their jobs
     #[arg(long, value_name = "TENANTS", value_delimiter = ',')]
     first: Vec<TenantId>,
-    /// Rising percentages of new jobs; all jobs follow the last one
+    /// Increasing percentages of new jobs that use the candidate; after the last stage, all do
     #[arg(long, value_name = "PERCENTS", value_delimiter = ',', default_value = "10,50")]
     steps: Vec<u8>,
     /// Jobs of the candidate that must end in each stage
     #[arg(long, value_name = "N", default_value_t = RolloutRequest::default().jobs)]
     jobs: u32,
-    /// How long a stage waits for its open jobs once that number has started; those that take longer count as failures
+    /// How long a stage waits for its open jobs once `--jobs` of them have started; those that take longer
+    /// count as failures
     #[arg(long, value_name = "DURATION", default_value_t = RolloutRequest::default().wait, value_parser = super::key::parse_duration)]
     wait: Millis,
     /// Percentage by which the cost per success may rise

@@ -70,7 +70,7 @@ pub struct CorrectArguments {
     reviewed: bool,
 }
 
-/// Records a bad verdict, with the corrected answer, for each changed row of a file.
+/// For each changed row of a file, records a verdict with the rating `bad` and the corrected answer.
 pub(super) fn correct(
     common: &GlobalOptions,
     arguments: &CorrectArguments,
@@ -230,8 +230,8 @@ impl Corrections {
         })
     }
 
-    /// Returns the job's row for each row of the file. A row that a spreadsheet has reformatted must still match
-    /// unambiguously.
+    /// Returns the job's original row for each row of the file. A row that a spreadsheet has reformatted is
+    /// matched by its normalized cells, and that match must be unique.
     async fn originals(&self, jobs: &dyn JobReads, job_id: JobId) -> Result<Vec<RowResult>, UserError> {
         let of_file = |row: &TableRow, form: fn(&TableCell) -> String| -> Vec<_> {
             row.1[..self.identifying.len()].iter().map(form).collect()
@@ -266,7 +266,7 @@ impl Corrections {
  }).collect()
     }
 
-    /// Returns a verdict for each changed row. Rows without a change get the rating `unchanged`, if there is one.
+    /// Returns a verdict for each changed row. If `unchanged` is set, the other rows get that rating.
     async fn verdicts(
         &self,
         jobs: &dyn JobReads,
@@ -361,7 +361,7 @@ fn cell_text(cell: &TableCell) -> String {
         .join(" ")
 }
 
-/// Normalizes a cell so that opening and saving the file in a spreadsheet does not change the result.
+/// Normalizes a cell, so that it compares equal after a spreadsheet has opened and saved the file.
 fn spreadsheet_normalized(cell: &TableCell) -> String {
     let text = cell_text(cell).to_lowercase();
     text.parse::<f64>().map_or(text, |number| number.to_string())

@@ -207,8 +207,8 @@ fn warn_about_monorepo(spec: &JobSpec) {
     }
 }
 
-/// Warns about rules that match no tool. A policy from the configuration also serves other bundles, so it only gets
-/// warnings for likely typos.
+/// Warns about rules that match no tool. A policy from the configuration also applies to other bundles, so
+/// only its likely typos are reported.
 fn warn_about_policy(setting: &CommandContext, spec: &JobSpec) {
     if setting.config.policy.file.is_none() {
         return;
@@ -238,8 +238,8 @@ fn check_models(config: &Config, spec: &JobSpec) -> Result<(), UserError> {
     Ok(())
 }
 
-/// Resumes a job. If `wrong` names some work and a reason, that work is redone, along with everything that depends on
-/// it.
+/// Resumes a job. `wrong` optionally names a task or artifact to invalidate, and the reason. That work is
+/// redone, along with everything that depends on it.
 pub(super) fn resume(
     common: &GlobalOptions,
     job: &str,
@@ -348,7 +348,7 @@ pub(super) fn answer(
         };
         setting.reject_policy_flag()?;
         place.control.answer(job_id, task_id, text).await?;
-        // A repeated answer is accepted even if the job has finished in the meantime.
+        // The job may already have finished, because a repeated answer is accepted even then.
         let status = place.jobs.show(job_id).await?.row.status;
         let stands = if status.is_terminal() {
             "has finished"

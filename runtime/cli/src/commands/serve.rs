@@ -71,9 +71,9 @@ async fn run(
     lost.or(untold).map_or(Ok(0), Err)
 }
 
-/// Kills the process on the first stop signal, until the returned set is dropped. Startup can be slow or hang, and its
-/// thread cannot handle signals while it is blocked on the disk. Killing is safe, because any work that has started
-/// survives a crash.
+/// Kills the process on the first stop signal, until the returned `JoinSet` is dropped. This is needed during
+/// startup, which can be slow or hang, and whose thread cannot handle signals while it is blocked on the
+/// disk. Killing is safe, because any work that has started survives a crash.
 fn kill_on_signal(mut signals: OsSignals) -> JoinSet<()> {
     let mut listening = JoinSet::new();
     listening.spawn(async move {

@@ -1,6 +1,6 @@
 //! `anthill tenant`: a daemon's tenants, with their spending and budgets.
 //!
-//! These commands need a daemon, because only there do tenants share resources.
+//! These commands need a daemon, because tenants share resources only on a daemon.
 
 use std::collections::BTreeMap;
 
@@ -42,8 +42,8 @@ pub(super) fn run(
     })
 }
 
-/// Returns tenant IDs by the numbers that represent them in facts. Covers the configuration's tenants and, if a daemon
-/// responds, the daemon's.
+/// Returns tenant IDs, keyed by the numbers that represent them in replicated knowledge. Includes the tenants
+/// in the configuration and, if a daemon responds, that daemon's tenants.
 pub(super) async fn tenants_by_number(setting: &CommandContext) -> BTreeMap<u128, TenantId> {
     let listed = match connect::daemon_services(setting, None).await {
         Ok(Some(services)) => services.tenants.tenants().await.unwrap_or_default(),
@@ -99,7 +99,8 @@ fn list(rows: &[TenantRow], console: &mut Console) -> Result<u8, CommandFailure>
     Ok(0)
 }
 
-/// Formats a cost, split into the part that providers counted and the part charged at its upper bound.
+/// Formats a cost, split into the part that providers reported and the part that was charged at its upper
+/// bound for lack of a token count.
 fn format_spending(total: &Amount, at_bound: &Amount) -> String {
     let cost = display::cost(total);
     if at_bound.is_zero() {

@@ -35,7 +35,7 @@ use state::{DaemonSnapshot, TopState};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The number of jobs on a page that is printed only once.
+/// The maximum number of jobs listed when the page is printed once instead of shown live.
 const PRINTED_JOBS_MAX: usize = 50;
 
 /// Shows the live view until the user quits. Prints a single page instead if there is no terminal, or if `is_once` or
@@ -52,7 +52,7 @@ pub(super) fn top(
         let mut state = TopState::new(setting.call.clone());
         if has_person && !is_once && !console.is_json() {
             if io::stderr().is_terminal() {
-                // Log lines would corrupt the screen.
+                // Turn logging off, because log lines would corrupt the screen.
                 setting.log.change(EnvFilter::new("off"));
             }
             return run_live(&services, state).await;

@@ -35,7 +35,7 @@ pub enum VerdictRating {
     Good,
     /// The work is not useful
     Bad,
-    /// The work caused harm; signals that concerned two harmful runs are quarantined
+    /// The work caused harm; a signal that was relevant to two harmful runs is quarantined
     Harmful,
 }
 

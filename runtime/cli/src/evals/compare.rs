@@ -1,9 +1,9 @@
 //! Compares two bundles on the same evals, by pass rate and by cost.
 //!
-//! The difference in pass rates has Newcombe's interval (see [`score`](crate::view::score)), which assumes independent
-//! samples and so is somewhat too wide for the same evals on both sides. Costs are compared in pairs of runs, and the
-//! mean difference has Student's interval (Student, The probable error of a mean, Biometrika 1908). Both intervals
-//! apply only to these evals.
+//! The difference in pass rates uses Newcombe's interval (see [`score`](crate::view::score)). It assumes
+//! independent samples, and so is somewhat too wide when both bundles run the same evals. Costs are compared
+//! in pairs of runs, and the mean difference uses Student's t interval (Student, The probable error of a
+//! mean, Biometrika 1908). Both intervals apply only to these evals.
 
 use std::collections::BTreeMap;
 
@@ -93,7 +93,7 @@ impl BundleComparison {
     }
 }
 
-/// Compares the mean of `cost` over the pairs in which both sides ran.
+/// Compares the mean of `cost` over the pairs in which both bundles ran.
 fn compare_costs(pairs: &[(EvalRun, EvalRun)], cost: impl Fn(&EvalRun) -> f64) -> ComparedMetric {
     let ran = pairs
         .iter()

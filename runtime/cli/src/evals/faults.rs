@@ -1,8 +1,8 @@
-//! The faults that evals inject, and the choice of the calls that get them.
+//! The faults that evals inject, and the selection of the calls to inject them into.
 //!
-//! The baseline run counts, for each port, the calls that each fault applies to. A run with a fault then injects it
-//! into one call on each of these ports, chosen by the seed. A random choice at each call is not used, because a short
-//! job might get no fault and a long one nothing but faults.
+//! The baseline run counts, for each port, the calls that each fault applies to. A run with a fault then
+//! injects it into one call on each of these ports, chosen by the seed. Deciding randomly at each call would
+//! give a short job no fault at all and a long job too many.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -62,7 +62,7 @@ impl TroubleKind {
 pub(super) enum FaultPort {
     Models,
     Tools,
-    /// Only programs that do a role's work.
+    /// Programs that do a role's work, but not those that run checks.
     Programs,
 }
 
@@ -84,7 +84,7 @@ struct InjectionLog {
 }
 
 impl EvalFaultInjector {
-    /// Chooses, by `seed`, one call on each port on which the baseline run made calls that the fault applies to.
+    /// Uses `seed` to choose one call per port, among the baseline run's calls that the fault applies to.
     pub(super) fn new(failure: TroubleKind, counts: &FaultCallCounts, seed: u64) -> Self {
         let own = counts
             .iter()
@@ -104,8 +104,8 @@ impl EvalFaultInjector {
         !self.chosen.is_empty()
     }
 
-    /// Counts a call that the fault applies to, and returns whether to inject it. `whom` names the model, tool or
-    /// program.
+    /// Counts a call that the fault applies to, and returns whether this call gets the fault. `whom` names
+    /// the model, tool or program.
     pub(super) fn should_inject(&self, failure: TroubleKind, port: FaultPort, whom: &str) -> bool {
         let mut met = self.lock();
         let count = met.call_counts.entry((failure, port)).or_default();

@@ -1,7 +1,7 @@
 //! Model faults: a [`Models`] port that wraps the real one and injects faults into its calls.
 //!
-//! A provider retries by itself, so a job sees a timeout only once all retries have failed, and a rate limit only as a
-//! delay.
+//! Real providers retry internally, so a job sees a timeout only once all retries have failed, and a rate
+//! limit only as a delay.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,7 +87,7 @@ impl ModelProvider for FaultInjectingProvider {
     }
 }
 
-/// Returns `reply`, altered if a fault is due on it.
+/// Returns `reply`, with the fault injected if this is the chosen call.
 fn inject_reply_fault(strikes: &EvalFaultInjector, request: &ModelRequest, reply: ModelReply) -> ModelReply {
     let model = request.model.to_string();
     let hits = |failure| strikes.should_inject(failure, FaultPort::Models, &model);

@@ -1,9 +1,9 @@
 //! Program faults: a [`Programs`] port that wraps the real one and injects faults into its processes.
 //!
-//! Only programs that do a role's work are affected, because a broken check reveals nothing about the bundle's work. A
-//! program that uses the JSON protocol loses its work when it submits it, so that its next attempt repeats every
-//! request. Timeouts are not injected, because the runtime enforces a program's time limit on the other side of this
-//! port.
+//! Only programs that do a role's work are affected, because a broken check reveals nothing about the
+//! bundle's work. A program that uses the JSON protocol is killed just as it submits its work, so that its
+//! next attempt repeats every request. Timeouts are not injected, because the runtime enforces a program's
+//! time limit outside this port.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -72,7 +72,8 @@ impl Process for FaultyProtocolProcess {
             let ProcessEvent::Line(line) = &heard else {
                 return heard;
             };
-            // Only the first submission counts. A later one follows feedback that a new attempt would not have.
+            // Only the first submission can get the fault. Later ones respond to review feedback, which a new
+            // attempt would not have.
             let finishes =
                 !self.has_finished && matches!(serde_json::from_slice(line), Ok(ProgramMessage::Finish(_)));
             if !finishes {
@@ -135,7 +136,7 @@ impl Process for FaultyFilterProcess {
     }
 }
 
-/// Returns a filter's output lines and exit, altered if a fault is due on them.
+/// Returns a filter's output lines and exit event, with the fault injected if this is the chosen call.
 fn inject_output_fault(
     strikes: &EvalFaultInjector,
     name: &str,

@@ -121,7 +121,7 @@ async fn record_inputs(
     let home = bundle.canonicalize().unwrap_or_else(|_| bundle.to_owned());
     let within = |input: &InputSpec| Some(input.path.strip_prefix(&home).ok()?.to_owned());
     let is_apart = spec.inputs.iter().any(|input| within(input).is_none());
-    // A workspace is not copied, because it has more files than just its documents.
+    // A workspace is not copied, because it contains other files besides its documents.
     if is_apart && documents::fit_copy_limit(&listed) && spec.workspace.is_none() {
         let folder = Path::new(FOLDER).join(name);
         documents::copy(spec, &listed, &bundle.join(&folder)).await?;

@@ -65,7 +65,8 @@ impl EvalRun {
     }
 }
 
-/// The runs of one eval. The baseline run, without faults, must come first, because the others depend on it.
+/// Runs one eval with and without faults. The baseline run, without faults, must come first, because the
+/// others depend on it.
 pub struct Matrix<'a> {
     eval: &'a ReadyEval,
     seed: u64,
@@ -75,7 +76,7 @@ pub struct Matrix<'a> {
 }
 
 impl<'a> Matrix<'a> {
-    /// Creates a matrix with no runs yet. `seed` determines which calls get the faults.
+    /// Creates a runner that has done no runs yet. `seed` determines which calls get the faults.
     pub const fn new(eval: &'a ReadyEval, seed: u64) -> Self {
         Self {
             eval,

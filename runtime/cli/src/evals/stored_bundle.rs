@@ -18,7 +18,7 @@ const SEARCHED_JOBS_MAX: usize = 1000;
 /// A bundle with the files of its programs.
 pub type BundleWithFiles = (Bundle, ProgramFiles);
 
-/// Loads the bundle whose address starts with `beginning`, from the newest job that used it.
+/// Loads the bundle whose content address starts with `beginning`, from the newest job that used it.
 pub async fn at_address(jobs: &dyn JobReads, beginning: &str) -> Result<BundleWithFiles, UserError> {
     let (job_id, address) = find_job_by_bundle(jobs, beginning).await?;
     let body = jobs.body(job_id, address).await?;

@@ -46,8 +46,8 @@ impl Toolbox for FaultInjectingToolbox {
     }
 }
 
-/// Returns a tool's output, altered if a fault is due on it. The tool has already run either way. `own` is set for a
-/// tool that the bundle defines.
+/// Returns a tool's output, with the fault injected if this is the chosen call. The tool has already run
+/// either way. `own` is set for a tool that the bundle defines.
 fn inject_output_fault(
     strikes: &EvalFaultInjector,
     tool: &str,
@@ -66,7 +66,8 @@ fn inject_output_fault(
             ..lost
         };
     }
-    // A truncated result would have been rejected by its contract before reaching this point.
+    // Do not truncate a result that has a contract: real truncation would have been rejected before reaching
+    // this point.
     let has_contract = own.is_some_and(|own| own.result.is_some());
     let can_break = !output.text.is_empty() && !has_contract;
     if can_break && strikes.should_inject(TroubleKind::MalformedAnswer, FaultPort::Tools, tool) {

@@ -40,7 +40,7 @@ impl EvalOutcome {
 /// Returns a message for each unmet expectation. An empty list means that the job passed.
 pub(super) fn unmet_expectations(expect: &Expect, end: &EvalOutcome) -> Vec<String> {
     if end.status != expect.status {
-        // Any other mismatch would be a consequence of this one.
+        // Report only the wrong status, because any other mismatch would be a consequence of it.
         let why = display::shortened(&end.reason, SHOWN_CHARS_MAX);
         let found = [end.status.as_str(), &why].join(" ");
         return vec![format!("expected {}, found {}", expect.status, found.trim_end())];

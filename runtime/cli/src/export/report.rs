@@ -112,8 +112,8 @@ pub(crate) fn build(
     Ok((REPORT.to_owned(), json.into_bytes()))
 }
 
-/// Whether `folder` has an unmodified report for the same `question` that lists the file with this name and content.
-/// The report also vouches for itself.
+/// Whether `folder` has an unmodified report for the same `question` that lists a file with this name and
+/// content. The report itself always counts as listed.
 pub(crate) fn vouches_for(folder: &Path, name: &str, content: Digest, question: Digest) -> bool {
     let path = folder.join(REPORT);
     let is_small = fs::metadata(&path).is_ok_and(|file| file.is_file() && file.len() <= BYTES_MAX);

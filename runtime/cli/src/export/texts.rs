@@ -54,8 +54,8 @@ pub(crate) async fn write(
     Ok(written)
 }
 
-/// Returns the digests of the cited texts by file name. The names are derived again rather than trusted, because any
-/// program can write a brief.
+/// Returns the digests of the cited texts by file name. The names are recomputed rather than taken from the
+/// brief, because any program can write a brief.
 fn cited_texts(brief: &Brief) -> BTreeMap<String, Digest> {
     let texts = brief.citations.iter().filter_map(|citation| {
         let digest = citation.provenance.extracted.as_ref()?.digest;

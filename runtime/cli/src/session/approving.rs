@@ -41,12 +41,13 @@ pub(super) enum PromptOutcome {
 }
 
 impl Approver {
-    /// Whether a run ended because only calls that need a person remain.
+    /// Whether a job paused because all its remaining work waits for a person to answer calls.
     pub(super) fn is_needed(end: &JobEnd) -> bool {
         end.status == JobStatus::Paused && ledger::is_parked(end.reason)
     }
 
-    /// Skips a call from now on, unless approval is requested again.
+    /// Stops prompting for a call's current approval request if someone has already approved it, as when it
+    /// needs further approvers.
     pub(super) fn skip(&mut self, row: &CallRow) {
         let approval = row
             .approval

@@ -15,7 +15,7 @@ use crate::results::{self, ResultFile};
 /// The maximum number of outputs read concurrently.
 const READS_MAX: usize = 8;
 
-/// Whether a skipped file has content that the job missed.
+/// Whether a skipped file may have content that the job should have read.
 pub(super) const fn is_unread(file: &SkippedFile) -> bool {
     !matches!(
         file.reason,

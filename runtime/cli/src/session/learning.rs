@@ -17,8 +17,9 @@ use crate::{display, notices};
 /// The number of verdicts submitted concurrently, so that they share a disk write.
 const CONCURRENT_VERDICTS: usize = 16;
 
-/// Returns a job's lessons and a summary line, if it has any. A failure causes no warning if an older daemon lacks the
-/// route, or if the job did not succeed, since an interrupted node may have stopped.
+/// Returns a job's lessons and a summary line, if it has any. On failure, prints a warning, except in two
+/// expected cases: an older daemon lacks the route, or the job did not succeed, so that its node may already
+/// have stopped.
 pub(super) async fn lessons(
     place: &JobBackend,
     job_id: JobId,
@@ -61,7 +62,8 @@ pub(super) async fn lessons(
     Some((lessons, line))
 }
 
-/// Rates each scored row, and records the expected value of a wrong one as the right answer. Returns a summary line.
+/// Submits a verdict for each scored row. For a wrong row, it includes the expected value as the correct
+/// answer. Returns a summary line.
 pub(super) async fn teach(place: &JobBackend, job_id: JobId) -> Result<String, UserError> {
     let mut rated = 0;
     let mut answers = 0;

@@ -26,7 +26,7 @@ use crate::view::{Audience, ProgressView};
 /// The number of past frames read per request.
 const PAGE_FRAMES: usize = 500;
 
-/// The means by which the first signal stops a job that runs in this process.
+/// The node and message needed to stop an in-process job gracefully on the first signal.
 pub(super) struct GracefulStop {
     pub(super) node: Node,
     /// The message to print when the stop starts.

@@ -64,7 +64,7 @@ pub fn sheet(view: &CallView, job: &JobRow) -> Vec<String> {
     fields.add("updated", [display::moment(row.updated_at)]);
     fields.add("result", view.result.as_deref().map(escape::line));
     if let Some(reason) = view.reason.as_deref().filter(|reason| !reason.trim().is_empty()) {
-        // The reason of a `tool` node or a compensation is written by the runtime.
+        // For a `tool` node or a compensation, the runtime wrote the reason, so it needs no warning.
         let is_agent = row.role.as_ref().is_none_or(|role| !role.starts_with("tool:"));
         let warning = is_agent.then(|| "the agent's own words, not verified:".to_owned());
         fields.add("reason", warning.into_iter().chain([escape::quoted(reason)]));

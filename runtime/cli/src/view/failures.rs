@@ -11,7 +11,7 @@ use super::fields::LabelledLines;
 use crate::console::{CommandFailure, Console};
 use crate::display;
 
-/// The maximum length of an assignment next to a task's name.
+/// The maximum length of a subtask's assignment text when it is shown next to the task's name.
 pub(super) const ASSIGNMENT_CHARS_MAX: usize = 40;
 
 /// The labels of a job's tasks, except for the items of `map` nodes.
@@ -29,7 +29,8 @@ pub(super) fn label(node: &PlanNode) -> String {
     }
 }
 
-/// Reads the labels if a job has failures. Tasks without a label are shown by their IDs.
+/// Reads a job's task labels, but only if it has failures to show. Tasks without a label are shown by their
+/// IDs.
 pub(crate) async fn labels(
     jobs: &dyn JobReads,
     job_id: JobId,

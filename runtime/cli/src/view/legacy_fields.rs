@@ -1,7 +1,7 @@
-//! Adds the JSON fields of the first release next to their successors.
+//! Adds the JSON field names of the first release next to the fields that replaced them, for compatibility.
 //!
-//! Only commands add them. The API cannot, because released clients read both names into one field and reject having
-//! both.
+//! Only CLI output has them. The API cannot, because released clients treat the two names as aliases of one
+//! field and reject a document that has both.
 
 use anthill_brief::limits::BriefLimits;
 use serde_json::{Value, json};

@@ -37,7 +37,6 @@ pub fn events(frame: &Frame, console: &mut Console) -> Result<(), CommandFailure
     Ok(())
 }
 
-/// Formats a note as a line.
 pub(super) fn line(note: &ProgressNote) -> String {
     let short = |text: &str| display::shortened(text, DETAIL_CHARS_MAX);
     match note {

@@ -99,7 +99,8 @@ impl JobProgressBars {
             |_| "  {prefix} {bar:24} {pos}/{len}  {eta} left  {msg}",
         );
         for node in progress.nodes().iter().take(BARS_MAX) {
-            // Hidden until it joins the others, because a standalone bar would draw over them.
+            // Keep the bar hidden until it is added to the `MultiProgress`, because a standalone bar would
+            // draw over the others.
             let bar = ProgressBar::with_draw_target(node.total, ProgressDrawTarget::hidden())
                 .with_style(style(template).progress_chars("=> "))
                 .with_prefix(display::shortened(&node.id, NAME_CHARS_MAX));
@@ -162,7 +163,7 @@ impl JobProgressBars {
 
     /// Removes the bars, so that only the summary remains.
     pub(super) fn close(self) {
-        // The header's ticker would redraw it.
+        // Stop the header's ticker first, or it would redraw the header after the clear.
         self.header.disable_steady_tick();
         let _ = self.bars.clear();
     }

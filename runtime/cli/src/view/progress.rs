@@ -191,7 +191,7 @@ pub enum ProgressNote {
     Exhausted(Dimension),
     /// Describes how the job's table was read.
     Table(String),
-    /// Another 5 % of the table's rows have ended. Includes the job's cost so far.
+    /// Another 5 % of the table's rows have been processed. Includes the job's cost so far.
     Rows(NodeProgress, Amount),
 }
 
@@ -482,8 +482,8 @@ fn call_note(state: &JobState, event: &JobEvent) -> Option<ProgressNote> {
     })
 }
 
-/// Whether `event` fails or escalates the task instead of requesting a revision. The lead decides this together with
-/// the review, so both are in the same frame.
+/// Whether `event` fails or escalates the task instead of requesting a revision. The lead records this
+/// decision in the same frame as the review.
 fn gives_up(event: &JobEvent, task: TaskId) -> bool {
     match event {
         JobEvent::TaskFailed { task_id, .. } | JobEvent::TaskEscalated { task_id, .. } => *task_id == task,
@@ -528,8 +528,9 @@ fn task_display_name(state: &JobState, task_id: TaskId) -> String {
     }
 }
 
-/// Returns the job's model, or the models between which its workers are routed. The built-in model supports only the
-/// built-in bundle, so a job on another bundle that names no model is run by programs and gets an empty string.
+/// Returns the job's model, or the models between which its workers are routed. Returns an empty string for a
+/// job on a custom bundle that names no model: the built-in model supports only the built-in bundle, so
+/// programs must be doing the work.
 fn models_label(spec: &JobSpec) -> String {
     if spec.routing.is_on() {
         return display::either(&spec.routing.models);

@@ -57,7 +57,7 @@ impl OpenQuestion {
         let question = format!("{}: {text}{choices}", self.node);
         let about = self.about.iter();
         let about = about.flat_map(|(node, output)| {
-            // The margin prevents an output from imitating the surrounding lines.
+            // Prefix each line with `|`, so that an output cannot pass for the command's own text.
             let lines = output
                 .trim_end()
                 .lines()

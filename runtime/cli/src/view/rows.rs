@@ -69,7 +69,7 @@ impl RowsSummary {
         format!("{}: {}", counted(self.rows, "row"), states.join(", "))
     }
 
-    /// Returns the lines with the score and the projection.
+    /// Returns the output lines that report the share of correct rows and the extrapolated cost.
     pub(super) fn lines(&self) -> impl Iterator<Item = String> {
         let score = (self.correct * 1000).checked_div(self.scored).map(|milli| {
             format!(
@@ -91,7 +91,7 @@ impl RowsSummary {
     }
 }
 
-/// Describes how a table was read, so that the user can spot a wrong guess.
+/// Describes how a table was parsed, so that the user can spot a wrongly guessed format or header.
 pub(super) fn description(table: &StoredTable) -> String {
     let names: Vec<_> = table
         .layout

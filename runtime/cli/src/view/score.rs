@@ -1,11 +1,11 @@
 //! A job's score, and the effect of knowledge on it.
 //!
-//! A mean score has the Wilson score interval (Wilson 1927), and the difference of two means has Newcombe's hybrid of
-//! two such intervals (Newcombe 1998, method 10). Both are designed for binary outcomes. No score from 0 to 1 has a
-//! larger variance than those at the same mean, so the intervals are never too narrow, and unlike Student's or Welch's
-//! they remain valid for five tasks with identical scores. The control group, which is shown no knowledge, is sampled
-//! at random, so its difference from the other tasks is the gain from knowledge. No gain is reported for fewer than
-//! [`CONTROLS_MIN`] control tasks.
+//! A mean score is reported with its Wilson score interval (Wilson 1927), and the difference of two means
+//! with Newcombe's hybrid of two such intervals (Newcombe 1998, method 10). Both are designed for binary
+//! outcomes, which have the largest variance of any scores from 0 to 1 with the same mean, so the intervals
+//! are never too narrow. Unlike Student's or Welch's, they remain valid for five tasks with identical scores.
+//! The control group, which is shown no knowledge, is sampled at random, so its difference from the other
+//! tasks is the gain from knowledge. No gain is reported for fewer than [`CONTROLS_MIN`] control tasks.
 
 use anthill_contracts::knowledge::report::Interval;
 use anthill_contracts::knowledge::signal::{Arm, TaskScore};
@@ -44,7 +44,8 @@ pub struct Score {
 pub enum ScoreSource {
     /// Agreement with answers that are known in advance.
     Answers,
-    /// The checks' measurements, such as the claims that hold up and their word overlap with the question.
+    /// The checks' measurements, such as the share of verified claims and their word overlap with the
+    /// question.
     Checks,
 }
 
@@ -108,7 +109,7 @@ impl Score {
         format!("{:.2}", self.all.score.mean)
     }
 
-    /// Formats the score and the effect of knowledge as lines with a nine-column label.
+    /// Formats the score and the effect of knowledge as lines, each with a label padded to nine characters.
     pub fn lines(&self) -> Vec<String> {
         let measure = match self.by {
             ScoreSource::Answers => "agreement with the known answers, from 0 to 1",

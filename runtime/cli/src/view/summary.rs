@@ -259,8 +259,8 @@ impl Summary {
             .try_for_each(|line| console.line(line))
     }
 
-    /// Prints the score, unless it is that of a brief's checks. They measure word overlap with the question, which is
-    /// useful for comparing strategies but is low for many correct briefs.
+    /// Prints the score, unless it comes from the checks of a brief. Those measure word overlap with the
+    /// question, which is useful for comparing strategies but is low for many correct briefs.
     fn print_score(&self, console: &mut Console) -> Result<(), CommandFailure> {
         let is_brief = self.result.as_ref().is_some_and(|result| result.is_brief);
         let is_shown = |score: &&Score| score.by == ScoreSource::Answers || !is_brief;
@@ -308,8 +308,8 @@ impl Summary {
     }
 }
 
-/// Returns the command that resumes a job, if that would help. A job that waits for an answer, an operator or a budget
-/// shared by several jobs would only pause again.
+/// Returns the command that resumes a job. Returns `None` if the job has ended, or would only pause again
+/// because it waits for a person, a hold or a shared budget.
 pub fn resume_command(row: &JobRow, call: &CliInvocation) -> Option<String> {
     let is_held = matches!(
         row.obstacle.as_deref(),
@@ -350,7 +350,8 @@ fn print_result(result: &ResultSummary, console: &mut Console) -> Result<(), Com
     print_file_list("skipped", "not read", &skipped, console)
 }
 
-/// Describes the result. A brief without claims only means that no passage was found, not that none exists.
+/// Describes the result in one line. For a brief without claims, it reports that no passage was found, as one
+/// may still exist.
 fn describe_result(result: &ResultSummary) -> String {
     if let Some(rows) = &result.rows {
         return rows.outcome();

@@ -1,5 +1,5 @@
-//! Statistics for the models of a job's escalation lists, by role and tier: their work and its cost per accepted
-//! result.
+//! Statistics for the models that a job escalates through, by role and tier: attempts, accepted results and
+//! cost per accepted result.
 
 use std::collections::BTreeMap;
 

@@ -8,11 +8,11 @@ use super::chart::{self, Point};
 use crate::visit::Visit;
 use crate::widgets::{message, section, stats, table, time};
 
-/// Maximum number of kinds in the table.
+/// Maximum number of task kinds in the table.
 const KINDS_MAX: usize = 20;
 
-/// Renders the report. If the `scope` query parameter matches a kind that has runs, the periods are limited to that
-/// kind.
+/// Renders the report. If the `scope` query parameter names a task kind that has runs, the periods cover only
+/// that kind.
 pub(super) fn report(visit: &Visit, benefit: &Benefit) -> Markup {
     let Benefit { total, kinds, .. } = benefit;
     let chosen = kinds

@@ -45,7 +45,8 @@ fn call(view: &CallView) -> (Markup, String) {
         }
         @if !detail.is_empty() { p { @if let Some(rule) = rule.as_ref().filter(|_| view.row.state == CallState::Waiting) { "Rule " code { (rule) } ": " } (detail) } }
         h4 { "Arguments" }
-        // Never shortened or scrolled: a person approves all of it.
+        // Show the arguments in full, without truncation or scrolling, because the approval covers all of
+        // them.
         pre.whole { (arguments) }
         @if let Some(reason) = &view.reason {
             h4 { "The agent's reason " span.muted { "(unverified)" } }

@@ -78,7 +78,7 @@ pub(super) fn job_costs(Trend { periods, .. }: &Trend) -> Markup {
     } } }
 }
 
-/// Renders a line for each group.
+/// Renders a line chart with one line each for the treatment and control groups.
 pub(super) fn lines(periods: &[Point], measure: &Measure) -> Markup {
     let series: [(&str, Vec<_>); 2] = [
         ("treated", periods.iter().map(|period| period.treated).collect()),

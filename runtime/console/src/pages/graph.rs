@@ -1,4 +1,4 @@
-//! A plan drawn as a graph: each node in the column after its latest dependency.
+//! Draws a plan as a graph. Each node is placed one column to the right of its rightmost dependency.
 
 use anthill_api::tree::{JobTaskTree, NodeTotals};
 use anthill_contracts::job::budget::Usd;

@@ -207,7 +207,8 @@ async fn add_jobs(
         {
             cards.shown.push(cards::stopped_job(visit, job, &explain().await));
         }
-        // A job that is waiting for approval may also have a question. This is checked only while few jobs are open.
+        // A job that is paused for another reason, such as an approval, may also have a question. Such jobs
+        // are checked only if there are at most `RUNNING_MAX` open jobs.
         let is_checked =
             job.reason.is_none_or(|reason| reason == ReasonCode::Unanswered) || jobs.len() <= RUNNING_MAX;
         has_more |= may_ask && !is_checked;

@@ -23,7 +23,8 @@ use crate::{sessions, upload};
 /// Maximum number of jobs that a confirmation page lists.
 const PREVIEW_JOBS: usize = 50;
 
-/// Returns the Unix time in milliseconds of midnight UTC, `days` days after `date`. The result is empty if `date` is.
+/// Returns midnight UTC, `days` days after `date`, as Unix milliseconds. Returns an empty string if `date` is
+/// empty.
 fn midnight(date: &str, days: i64) -> Result<String, UserError> {
     if date.is_empty() {
         return Ok(String::new());

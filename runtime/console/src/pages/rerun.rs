@@ -22,7 +22,8 @@ pub(super) async fn forms(visit: &Visit, job: &JobRow, task: Option<&TaskRow>) -
     {
         return html! {};
     }
-    // The owner's jobs may refer to local files, which no session may read, and a steered conversation turn cannot be
+    // Some jobs can only be forked from the command line: the owner's jobs may refer to local files, which a
+    // console session may not read. Conversation turns are excluded too, because a steered turn cannot be
     // forked.
     let needs_command = job.submitter.as_ref().is_none_or(|name| {
         *name == Caller::owner().name

@@ -12,7 +12,8 @@ use crate::widgets::table;
 const ROWS_MAX: usize = 100;
 const CELL_CHARS_MAX: usize = 200;
 
-/// Longer cells wrap, so that the answer columns stay in view.
+/// Maximum length of a cell that is shown on one line. Longer cells wrap, so that the answer columns stay in
+/// view.
 const LINE_BYTES_MAX: usize = 30;
 
 /// Returns the first rows and a link to the file, if the job has a table.

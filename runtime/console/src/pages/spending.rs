@@ -31,7 +31,7 @@ impl CostSum {
         }
     }
 
-    /// Returns this sum as a percentage of another: in dollars, or in tokens if the other has no dollar cost.
+    /// Returns this sum as a percentage of `most`, comparing dollars, or tokens if `most` has no dollar cost.
     fn percent_of(self, most: Self) -> f64 {
         if most.usd_micro > 0 {
             100.0 * self.usd_micro as f64 / most.usd_micro as f64

@@ -1,4 +1,4 @@
-//! The delegation tree of a job's tasks, with the steps of the open task.
+//! The delegation tree of a job's tasks, in which one task can be expanded to show its steps.
 
 use anthill_api::team::{TeamMember, steps_of};
 use anthill_contracts::id::{JobId, TaskId};
@@ -12,13 +12,14 @@ use maud::{Markup, html};
 use crate::site::url;
 use crate::widgets::badge;
 
-/// Maximum number of consecutive tasks of one plan node that are listed. Tasks with a failure may double it.
+/// Maximum number of consecutive tasks listed for one plan node. Tasks with a failure are listed up to twice
+/// this limit.
 const ITEMS_MAX: usize = 8;
 
-/// A job's tasks, one of which may be open.
+/// A job's tasks, one of which may be expanded.
 pub(super) struct TaskTree<'a> {
     pub(super) job: &'a JobRow,
-    /// The open task, and the list items of its steps.
+    /// The expanded task, and its steps rendered as list items.
     pub(super) open: Option<(TaskId, Markup)>,
 }
 

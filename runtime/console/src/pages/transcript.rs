@@ -19,8 +19,8 @@ use crate::site::url;
 use crate::visit::Visit;
 use crate::widgets::{badge, cost, empty, job_link, section, short_id, stats, text, time};
 
-/// Maximum job size (tasks plus frames) at which the overview opens a task. Each update of that page reads the whole
-/// journal.
+/// Maximum job size (tasks plus frames) at which the overview expands a task, because doing so reads the
+/// whole journal on every update.
 const OPENED_JOB_SIZE_MAX: u64 = 1000;
 
 /// Renders the page of a task.
@@ -43,7 +43,8 @@ pub(super) async fn content(visit: &Visit, job: &JobRow, task_id: &str) -> Resul
     })
 }
 
-/// Renders the tree for a job's overview. It opens the first task with a failure, or else the first with a step.
+/// Renders the tree for a job's overview. It expands the first task with a failure, or else the first with a
+/// step.
 pub(super) async fn overview_tree(visit: &Visit, job: &JobRow) -> Result<Markup, UserError> {
     let team = team(visit, job).await?;
     let failed = job.trouble.iter().flat_map(|failure| {
@@ -84,7 +85,7 @@ async fn team(visit: &Visit, job: &JobRow) -> Result<Vec<TeamMember>, UserError>
 
 fn tree(visit: &Visit, job: &JobRow, mut team: Vec<TeamMember>, transcript: &Transcript) -> Markup {
     let task = &transcript.task;
-    // The list of a large job has only its first tasks, so this one may be missing.
+    // For a large job, the API lists only the first tasks, so this one may be missing.
     if team.iter().all(|member| member.task.task_id != task.task_id) {
         team.push(TeamMember {
             job_id: job.job_id,

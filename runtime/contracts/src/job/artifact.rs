@@ -125,12 +125,13 @@ pub struct Review {
 }
 
 impl Review {
-    /// Returns the artifact id of the review through which a fork's task inherits the objections to its parent's work.
+    /// Returns the artifact id used for the review that passes a person's objections from the forked job to
+    /// the fork's task.
     pub fn inherited_id(task_id: TaskId) -> ArtifactId {
         ArtifactId::derive(task_id, "inherited objections")
     }
 
-    /// Whether a person has invalidated the work.
+    /// Whether this review records that a person invalidated the work.
     pub fn is_by_person(&self) -> bool {
         let mut violations = self.violations.iter();
         violations.any(|violation| violation.reason == ReasonCode::Invalidated)

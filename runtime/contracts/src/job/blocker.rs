@@ -48,14 +48,15 @@ pub struct Shortfall {
 }
 
 impl Blocker {
-    /// The phrase in a [`Self::Other`] message that identifies draft mode.
+    /// The phrase that marks a [`Self::Other`] message as caused by draft mode.
     pub const DRAFT_MODE: &str = "is in draft mode";
 
-    /// The phrase in a [`Self::Other`] message that identifies a conflicting run of a keyed table. It follows that
-    /// job's id.
+    /// The phrase that marks a [`Self::Other`] message as a conflict with another job that writes the rows of
+    /// the same table. In the message, it follows that job's id.
     pub const RIVAL_TABLE: &str = "shares this job's writes for the same table";
 
-    /// Returns the id of the conflicting job, if this blocker is another run of the same keyed table.
+    /// Returns the id of the conflicting job, if this job is blocked by another job that writes the rows of
+    /// the same table.
     pub fn conflicting_table_job(&self) -> Option<JobId> {
         let Self::Other(words) = self else { return None };
         words.split_once(Self::RIVAL_TABLE)?.0.trim().parse().ok()

@@ -191,8 +191,9 @@ impl Amount {
         }
     }
 
-    /// Lowers a model call's output tokens and cost towards `floor` until they fit the remaining budget, given by
-    /// `left`. Returns `floor` if even that does not fit.
+    /// Reduces a model call's reserved output tokens and cost, but not below `floor`, until they fit the
+    /// remaining budget that `left` returns. If even `floor` does not fit, the result has the tokens and cost
+    /// of `floor`.
     ///
     /// The cost is interpolated and rounded up, so it remains an upper bound for the lowered output limit.
     #[must_use]

@@ -39,8 +39,8 @@ pub const JSON: &str = "json";
 /// The name of the optional contract that validates a job's `params`.
 pub const PARAMS: &str = "params";
 
-/// Default maximum depth of subtasks for recursive delegation, in which an ancestor of the new subtask has the same
-/// role.
+/// Default maximum depth of subtasks when delegation is recursive, that is, when the new subtask has the same
+/// role as one of its ancestors.
 pub const DEPTH_DEFAULT: u32 = 2;
 
 /// Maximum depth of subtasks.
@@ -84,7 +84,8 @@ pub struct Bundle {
     pub bash: Option<Program>,
 }
 
-/// A lesson shipped with a bundle. It is treated as a human contribution and needs evidence like any other.
+/// A lesson shipped with a bundle. It is treated as a person's contribution, and needs evidence like any
+/// other lesson.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Prior")]
@@ -301,14 +302,14 @@ pub struct RoleSpec {
     /// Maximum number of revisions after the work is rejected. Defaults to the job's `review.rounds`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rounds: Option<u32>,
-    /// Whether a plan must check the role's work again before the job ends.
+    /// Whether a plan must end with a `check` node that verifies the role's work again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub verified: bool,
     /// Template for the scope (the kind of task) under which learned signals are stored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<String>,
-    /// Strategies to try and to learn from check results. Each names a contract whose `enum` lists the values, or an
-    /// action schema that the role's composer follows.
+    /// Strategies whose best value is learned from check results. Each names either a contract whose `enum`
+    /// lists the values, or an action schema that the role's composer implements.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub strategies: Vec<String>,
     /// Whether the role's output is a [change](crate::job::artifact::ProposedChange) to another role's artifact.
@@ -404,7 +405,8 @@ pub enum RoleRunner {
     Native(String),
     /// An external program that speaks the [protocol](crate::job::protocol).
     Program(Program),
-    /// A single tool call, whose result is the output. `tool` nodes use such a role, named by [`role_of_tool`].
+    /// A single tool call, whose result is the output. `tool` nodes use such a role, named by
+    /// `tool_role_name`.
     Tool(String),
     /// An SDK worker: a separate process that leases the task from a daemon and speaks the same protocol as a program.
     Worker(WorkerRun),

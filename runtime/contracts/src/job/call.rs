@@ -114,7 +114,7 @@ impl PolicyDecision {
 pub enum CallState {
     /// Waiting for approval.
     Waiting,
-    /// Allowed or approved, and without effect so far.
+    /// Allowed or approved, but has not taken effect yet.
     Allowed,
     /// Denied by policy or by an approver.
     Denied,
@@ -132,7 +132,7 @@ pub enum CallState {
     InDoubt,
     /// Recorded in draft mode, and never sent.
     Drafted,
-    /// Not sent, because an equal earlier call supplied the outcome.
+    /// Not sent, because the outcome of an identical earlier call was reused.
     Replayed,
     /// It took effect and was undone.
     Compensated,
@@ -281,7 +281,7 @@ pub struct Resolution {
     pub because: String,
 }
 
-/// The final outcome that a job records once its effects are compensated.
+/// The outcome that a job will record once compensation has finished.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeferredEnd {
     /// The final status.
@@ -294,7 +294,7 @@ pub struct DeferredEnd {
     pub output: Option<Digest>,
 }
 
-/// Counts of a job's ledger entries in the most relevant states.
+/// Counts of a job's effect ledger entries, for the states that are reported to users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct CallCounts {
     /// Calls waiting for approval.

@@ -1,9 +1,9 @@
 //! Lists of texts, stored as chains of blobs in which each blob refers to its predecessor.
 //!
-//! Lists with a common prefix share their first links, so the model endpoint calls of one conversation store its
-//! history once, although each call is a separate job. A writer always supplies all links, so it needs no lookup and
-//! cannot race with garbage collection. A flat list of digests per request is not used, because storage would still
-//! grow quadratically with the number of calls.
+//! Lists with a common prefix share their first links. The model endpoint calls of one conversation therefore
+//! store its history only once, although each call is a separate job. A writer always supplies all links, so
+//! it needs no lookup and cannot race with garbage collection. A flat list of digests per request is not
+//! used, because storage would still grow quadratically with the number of calls.
 
 use std::borrow::Cow;
 
@@ -20,7 +20,7 @@ const LINK_BYTES_MIN: usize = 4096;
 pub struct ChainLink<'a> {
     /// Digest of the previous link.
     pub after: Option<Digest>,
-    /// Prevents tenants from sharing links.
+    /// Part of the link's content, so that different tenants never share a link.
     pub tenant: Cow<'a, TenantId>,
     pub texts: Cow<'a, [String]>,
 }
@@ -53,7 +53,7 @@ pub fn links_of<'a>(
 
 /// Returns the digest of a link's predecessor.
 ///
-/// Only pass a blob that a step references as a link, because a user can write a blob with the same format.
+/// Only pass blobs that a step references as links, because a user could craft a blob in the same format.
 pub fn predecessor(link: &Blob) -> Option<Digest> {
     #[derive(Deserialize)]
     struct After {

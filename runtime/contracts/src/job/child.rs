@@ -44,8 +44,8 @@ pub struct Child {
 }
 
 impl Child {
-    /// Returns the ids under which the parent's budget ledger reserves the child's grant. They belong to no task, so
-    /// only the end of a run releases the reservation.
+    /// Returns the ids under which the parent's budget ledger reserves the budget granted to the child. No
+    /// real task has these ids, so the reservation is released only when the child's run ends.
     pub fn reservation(&self) -> (TaskId, StepId) {
         let holder = TaskId::from_bytes(*self.job_id.as_bytes());
         (holder, StepId::derive(holder, 0))

@@ -12,8 +12,8 @@ use crate::ports::clock::Timestamp;
 /// The `shape` value that lets the advisor choose, unless the bundle has a plan with this name.
 pub const ADVISED: &str = "advised";
 
-/// The action schema on a choice's receipt; the action's argument is the option's name. No bundle can define a schema
-/// with this name.
+/// The action schema used in the receipt of a choice; the action's argument is the option's name. No bundle
+/// can define a schema with this name.
 const SCHEMA: &str = "#choice";
 
 /// A choice among options.

@@ -19,7 +19,8 @@ pub const REMIND: &str = "remind";
 pub const SEND_MESSAGE: &str = "send_message";
 /// The tools that are only available in a conversation turn.
 pub const CONVERSATION_TOOLS: [&str; 3] = [REMEMBER, REMIND, SEND_MESSAGE];
-/// The result of every conversation tool. It also distinguishes them from bundle-defined tools with the same names.
+/// The result that every conversation tool returns. It also distinguishes their calls from calls of
+/// bundle-defined tools with the same names.
 pub const DEFERRED: &str = "Queued for the end of this turn. The next turn shows the outcome.";
 
 /// A conversation at the start of a turn. The new message is the job's goal.
@@ -44,11 +45,11 @@ pub struct TurnContext {
     pub reminders: BTreeMap<String, Reminder>,
     /// The keys of the conversations that the agent may write to.
     pub peers: Vec<String>,
-    /// Whether the turn may teach lessons.
+    /// Whether lessons may be learned from the turn.
     pub teaches: bool,
 }
 
-/// A message that joins a running turn.
+/// A message that arrived during a turn and is passed to that turn's agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Steering")]
 pub struct SteeringMessage {
@@ -58,17 +59,17 @@ pub struct SteeringMessage {
     pub text: String,
 }
 
-/// The details of a step of the agent that writes a turn's reply.
+/// Conversation-specific details of a step of the agent that writes a turn's reply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TurnStep {
-    /// These messages had arrived when a tool call ended.
+    /// The steering messages that had arrived by the time a tool call ended.
     Steered(Vec<SteeringMessage>),
     /// A model has responded.
     Responded {
         /// Sequence numbers of the steering messages in the request.
         steered: Vec<u64>,
-        /// Whether the response had text alongside its tool calls, which was shown to readers.
+        /// Whether the response had text alongside its tool calls, and that text was shown to the user.
         is_preface: bool,
     },
 }

@@ -21,8 +21,8 @@ pub enum DegradationLevel {
     SmallModels,
     /// Worker prompts are limited to half their normal size.
     ShortPrompts,
-    /// Models are not offered tools that access the network. Programs keep such tools, because they cannot work without
-    /// them.
+    /// Models are not offered tools that access the network. Programs still get these tools, because they
+    /// cannot work without them.
     OwnSources,
 }
 

@@ -35,12 +35,13 @@ pub struct Structure {
     pub outline: Vec<String>,
     /// Whether the passage is a block of code.
     pub is_code: bool,
-    /// For a table row, the table's header. In both, cells are separated by ` | `.
+    /// For a table row, the table's header. Cells in the header and in the row are separated by ` | `.
     pub header: Option<String>,
 }
 
 impl Structure {
-    /// Whether the passage is prose below at most one heading.
+    /// Whether the passage has no structure to record: it is not code or a table row, and has at most one
+    /// enclosing heading.
     pub fn is_plain(&self) -> bool {
         *self == Self::default()
     }

@@ -178,7 +178,7 @@ pub enum JobEvent {
         /// Human-readable detail, truncated.
         detail: String,
         /// Time at which a daemon resumes the job automatically, if known.
-        // Always serialized: the journal finds later fields by position.
+        // Always serialized, because the journal encodes fields by position.
         #[serde(default)]
         until: Option<Timestamp>,
         /// The hold or limit that blocks the job, if the reason is `held`.
@@ -216,8 +216,8 @@ pub enum JobEvent {
         /// The signals shown and the agent that they are shown to.
         receipt: Box<Receipt>,
     },
-    /// A task proposed lessons: all of them when its agent posts a version, and those consistent with the verdict when it
-    /// ends. The latest event applies.
+    /// A task proposed lessons. When its agent posts a version, the event lists all of them; when the task
+    /// ends, only those consistent with the verdict. The latest event replaces earlier ones.
     SignalsProposed {
         /// The task.
         task_id: TaskId,
@@ -278,7 +278,7 @@ pub enum JobEvent {
         patch: PlanPatch,
         /// Author of the patch.
         author: String,
-        /// Human-readable description of the failure.
+        /// Human-readable reason for the change.
         reason: String,
     },
     /// A task was escalated to a larger model on its list, because checks rejected the work in every round or the model
@@ -291,7 +291,7 @@ pub enum JobEvent {
     },
     /// A task asked a person a question and is waiting for the answer.
     QuestionAsked {
-        /// The task; the question is in its plan node.
+        /// The task. Its plan node contains the question.
         task_id: TaskId,
         /// Deadline for the answer, if any. A restart does not extend it.
         until: Option<Timestamp>,
@@ -340,8 +340,8 @@ pub enum JobEvent {
         /// Name of the work, as used by the job's agents.
         name: String,
     },
-    /// A worker started with a model from its list that no receipt records, because the job uses no knowledge or the
-    /// knowledge service did not respond.
+    /// A worker started with a model chosen from its list, and no receipt records the choice, because the job
+    /// uses no knowledge or the knowledge service did not respond.
     ModelChosen {
         /// The task.
         task_id: TaskId,
@@ -404,7 +404,7 @@ pub enum JobEvent {
         /// The caller who resolved it, if a person did.
         by: Option<String>,
     },
-    /// A write was not sent, because an equal earlier one supplied its outcome.
+    /// A write was not sent, because the outcome of an identical earlier write was reused.
     EffectReplayed {
         /// The task.
         task_id: TaskId,
@@ -412,7 +412,7 @@ pub enum JobEvent {
         call_id: ToolCallId,
         /// Sequence number of its step within the task.
         seq: u32,
-        /// The earlier call, which may be one of a fork's parent.
+        /// The earlier call. In a fork, it may be a call of the parent job.
         of: ToolCallId,
     },
     /// A task released its agent and its reservations to wait for a person, a subtask or other tasks.
@@ -442,7 +442,8 @@ pub enum JobEvent {
         /// The version; its owner and name indicate which of these happened.
         version: Arc<ArtifactVersion>,
     },
-    /// A task's copy was reset to a later state of the workspace. The changes that it keeps follow as one version.
+    /// A task's copy of the workspace was reset to a later state. The task's own changes are then recorded
+    /// again as one version.
     WorkspaceRebased {
         /// The task.
         task_id: TaskId,
@@ -473,7 +474,7 @@ pub enum JobEvent {
         /// The outcome.
         outcome: Box<WaitOutcome>,
     },
-    /// The job runs on a version of a bundle, takes part in a rollout, or is a fork.
+    /// The job's origin was recorded: its bundle version, its rollout, or the job that it was forked from.
     ProvenanceRecorded {
         /// The job's origin.
         provenance: Box<Provenance>,
@@ -485,7 +486,8 @@ pub enum JobEvent {
         /// The diff from the previous version.
         splice: Box<Splice>,
     },
-    /// A run of a child job was granted its budget, was placed on a node, or ended and was charged.
+    /// A child job changed state: its run was granted a budget, was placed on a node, or ended and was
+    /// charged.
     ChildChanged {
         /// The task that the child works on.
         task_id: TaskId,
@@ -677,8 +679,8 @@ impl JobEvent {
         matches!(self, Self::JobSubmitted { spec } if spec.workspace.is_some() || spec.rows.is_some())
     }
 
-    /// Returns the last link of each [chain](super::chain) that this event references. The earlier links are stored for
-    /// the event too.
+    /// Returns the last link of each [chain](super::chain) that this event references. The earlier links of
+    /// those chains are stored with the event too.
     pub fn chains(&self) -> &[Digest] {
         match self {
             Self::StepRecorded { step, .. } => step.details.as_ref().map_or(&[], |details| &details.chains),

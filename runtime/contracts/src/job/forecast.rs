@@ -13,9 +13,9 @@ use crate::job::plan::{NodeKind, Plan};
 pub struct Forecast {
     /// The job's name.
     pub name: String,
-    /// Author of the plan, or its future author.
+    /// The plan's author; if there is no plan yet, the model that will write it.
     pub author: String,
-    /// The plan; null if a model writes it when the job starts.
+    /// The plan; null if a model will write it when the job starts.
     pub plan: Option<Plan>,
     /// Other plans of the bundle that may be selected instead, if they have proved better for similar jobs.
     pub or: Vec<String>,

@@ -95,7 +95,8 @@ pub fn changed_input(detail: impl fmt::Display) -> AgentFailure {
     }
 }
 
-/// Whether a document's content is unchanged. Reading an empty slice only compares the content.
+/// Whether a document's content is unchanged. Reads an empty slice, which verifies the digest without
+/// returning any text.
 fn is_unchanged(sources: &dyn InputSources, slice: &DocumentSlice) -> Result<bool, AgentFailure> {
     match sources.read(slice) {
         Ok(_) => Ok(true),

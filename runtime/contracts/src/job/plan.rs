@@ -54,7 +54,7 @@ impl Plan {
         let node = owner.filter(|owner| node.is_member_of(&owner.id)).unwrap_or(node);
         let condition = node.when.as_ref().map(|when| &when.of);
         let hands_on = |dep: &&String| Some(*dep) != condition && !node.after.contains(dep);
-        // The dependencies of an enclosing subplan only determine when its agents start.
+        // Dependencies outside the node's own subplan only determine when it starts, so they are ignored.
         let is_agents = |dep: &String| {
             let maker = self.node(dep).filter(|maker| maker.produces_output());
             maker.is_some_and(|maker| maker.within == node.within)
@@ -96,7 +96,8 @@ impl Plan {
             };
         };
         match self.node(over) {
-            // Validation rejects a list over a list, but one that slips through must not cause infinite recursion.
+            // Validation rejects a `list` node over another `list` node, but an invalid plan must not cause
+            // infinite recursion here.
             Some(list) if list.kind == NodeKind::List && node.kind != NodeKind::List => self.source_of(list),
             _ => ListSource::Output {
                 of: over,
@@ -108,20 +109,21 @@ impl Plan {
 
 /// Removes `tool` nodes and their fields from the JSON Schema of a [`Plan`].
 ///
-/// A model is shown this form if there are no tools to call. Tool arguments are free-form objects, and no provider
-/// enforces a schema that allows those.
+/// A model is shown the resulting schema if the job has no tools to call. Tool arguments are free-form
+/// objects, and no provider can enforce a schema that contains those.
 pub fn omit_tool_nodes(schema: &mut Value) {
     omit_node_kind(schema, NodeKind::Tool, &["tool", "given", "take"]);
 }
 
-/// Removes the `ask` node kind from the JSON Schema of a [`Plan`], because a model may not add questions for a person.
-/// The fields of `ask` remain, so other nodes may still have empty `choices`.
+/// Removes the `ask` node kind from the JSON Schema of a [`Plan`], because a model may not add questions for
+/// a person. The fields of `ask` stay in the schema, so that a node of another kind with an empty `choices`
+/// is still valid.
 pub fn forbid_ask_nodes(schema: &mut Value) {
     omit_node_kind(schema, NodeKind::Ask, &[]);
 }
 
-/// Removes `ask` nodes, their fields and the other keys that only people write from the JSON Schema of a [`Plan`],
-/// before it is shown to a model.
+/// Removes `ask` nodes and all keys that only people may set from the JSON Schema of a [`Plan`], before the
+/// schema is shown to a model.
 pub fn omit_human_only_keys(schema: &mut Value) {
     omit_node_kind(
         schema,
@@ -568,7 +570,7 @@ impl PlanNode {
         self.speakers().chain(self.judge())
     }
 
-    /// Returns the ids of the nodes whose outputs supply this node's arguments.
+    /// Returns the ids of the nodes whose outputs supply this `tool` node's arguments.
     pub fn takes_from(&self) -> impl Iterator<Item = &str> {
         let sources = self.take.values().map(|source| ArgumentSource::read(source));
         sources.filter_map(|source| source.of)
@@ -584,8 +586,8 @@ impl PlanNode {
         self.has_agent() || matches!(self.kind, NodeKind::Subplan | NodeKind::Ask)
     }
 
-    /// Whether this node's agent receives the output of its dependency `maker`. It does not if `maker` is in `after`,
-    /// or is the `ask` node that the `when` condition tests.
+    /// Whether this node's agent receives the output of its dependency `maker`. This is false if `maker` has
+    /// no output, is listed in `after`, or is the `ask` node that the `when` condition tests.
     pub fn receives_output_of(&self, maker: &Self) -> bool {
         let decides =
             maker.kind == NodeKind::Ask && self.when.as_ref().is_some_and(|when| when.of == maker.id);

@@ -1,7 +1,8 @@
 //! Posted artifact versions and their positions in the journal.
 //!
-//! A journal position is also the subscription cursor. A subscriber can therefore store it with its own work and resume
-//! after it, from any process. A version counter is not used, because it would need separate storage.
+//! A journal position also serves as the subscription cursor, so a subscriber can store it with its own data
+//! and resume after it from any process. A version counter is not used, because it would need separate
+//! storage.
 
 use std::fmt;
 use std::str::FromStr;

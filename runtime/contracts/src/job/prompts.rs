@@ -12,10 +12,11 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum PromptVersion {
-    /// The version of a journal that records none.
+    /// The original version, which applies to journals that record no version.
     #[default]
     V1,
-    /// Adds the answer's fields, paging, and checks for written tool calls and missing quotations.
+    /// Adds a description of the answer's fields, paging of tool results, and checks for tool calls written
+    /// as text and for missing quotations.
     V2,
 }
 

@@ -50,7 +50,8 @@ pub struct Begin {
     /// Also set in the `TRACEPARENT` environment variable.
     #[serde(default)]
     pub traceparent: String,
-    /// Writes that earlier attempts or rounds of the task have made. An equal call returns the recorded result.
+    /// Writes made by earlier attempts or rounds of the task. Repeating one of these calls returns its
+    /// recorded result.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub effects: Vec<EarlierEffect>,
 }
@@ -140,8 +141,8 @@ pub enum ProgramMessage {
     Finish(Value),
     /// Fails without a result.
     Fail(ProgramFailure),
-    /// Continues a run that has outlived its lease, instead of replaying it. The runtime responds with `rejected` if the record lacks
-    /// any of its requests.
+    /// Continues a run whose lease has expired, instead of replaying it. The runtime responds with `rejected`
+    /// if any of the run's requests was not recorded.
     Resume(AnsweredRequests),
 }
 
@@ -194,7 +195,7 @@ pub struct AskRequest {
     /// Fields that are sent to the provider unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub passed: Option<Box<PassedFields>>,
-    /// The ids of the open steps that make this call, outermost first, each followed by `/`.
+    /// The ids of the open steps that enclose this call, outermost first, each followed by `/`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub within: String,
     /// The raw request of a model endpoint client. It replaces all fields except the output limit, `lessons` and
@@ -267,7 +268,7 @@ pub enum HistoryMessage {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         state: Option<ProviderState>,
     },
-    /// The result of such a call.
+    /// The result of a tool call that the model requested.
     Returned {
         /// The call's id.
         id: String,
@@ -343,8 +344,8 @@ pub struct ProgramStep {
     /// Whether a write may run again with the same `id` when its outcome is unknown.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub idempotent: bool,
-    /// The `id` of a `run` received for this step under an earlier lease. The program reports the outcome of that
-    /// `run`, and does not repeat it.
+    /// The `id` of a `run` message received for this step under an earlier lease. The program then reports
+    /// the outcome of that run instead of repeating it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub started: String,
 }
@@ -404,7 +405,8 @@ pub struct ProgramFailure {
     /// Whether a retry may succeed.
     #[serde(default)]
     pub again: bool,
-    /// Whether the job pauses as `diverged` instead, because the program cannot continue from its record.
+    /// Whether to pause the job with the reason `diverged` instead of failing, because the program cannot
+    /// continue from its recorded steps.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pause: bool,
     /// Human-readable message.
@@ -424,7 +426,8 @@ pub enum RuntimeMessage {
         id: String,
         /// The arguments to use, which an approver may have edited.
         args: Value,
-        /// Whether only `progress`, `fail` and requests nested in this step are handled until its `done`.
+        /// Whether the runtime handles only `progress`, `fail` and requests nested in this step until it
+        /// receives the step's `done`.
         exclusive: bool,
     },
     /// The result of a tool call.

@@ -12,7 +12,8 @@ use crate::job::child::ParentTask;
 pub struct Provenance {
     /// The bundle's version: `NAME@NUMBER` if it was pushed, or the name under which a candidate is listed.
     pub version: Option<String>,
-    /// The key under which knowledge learned from this job is recorded. A rollback withdraws everything under this key.
+    /// The key under which knowledge learned from this job is recorded. Rolling the bundle version back
+    /// withdraws everything under this key.
     pub teaches_as: Option<Digest>,
     /// The job's part in a rollout.
     pub trial: Option<Trial>,

@@ -1,8 +1,8 @@
 //! The journaled form of model requests: the first is stored in full, and later ones as deltas.
 //!
-//! An agent with tools sends the whole conversation with every request. Storing each request in full would write n
-//! conversations for a loop of n steps, while deltas write one. A request's `data` is not stored, because it only
-//! repeats the prompt for providers that do not read text.
+//! An agent with tools sends the whole conversation with every request. Storing each request in full would
+//! make storage quadratic in the number of steps; deltas keep it linear. A request's `data` is not stored,
+//! because it only repeats the prompt for providers that do not read text.
 
 use std::sync::Arc;
 
@@ -47,12 +47,14 @@ pub struct RequestDelta {
     /// Digest of the complete request, used to match a program's request on replay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub whole: Option<Digest>,
-    /// Tool results that were removed from the items, in order of removal.
+    /// References to tool results that were cut out of the items to avoid storing them twice, in order of
+    /// removal.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub quotes: Vec<Quote>,
 }
 
-/// The position at which an item repeats the result of an earlier step of the same task.
+/// A reference that replaces a tool result, already stored by an earlier step of the task, at an offset in a
+/// request item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quote {
     item: usize,
@@ -61,8 +63,8 @@ pub struct Quote {
     output: Digest,
 }
 
-/// Returns a tool's result escaped as inside a JSON string. Text that is already a JSON string, as from a worker's
-/// step, is decoded first.
+/// Returns a tool's result as it would appear inside a JSON string. A result that is itself a JSON string, as
+/// from an SDK worker's step, is decoded first.
 fn json_escaped_text(output: &ToolOutput) -> String {
     let text = serde_json::from_str(&output.text).unwrap_or_else(|_| output.text.clone());
     let json = serde_json::Value::String(text).to_string();
@@ -72,7 +74,7 @@ fn json_escaped_text(output: &ToolOutput) -> String {
 /// A request that shares its conversation with other jobs, and whose large parts are stored in [chains](super::chain).
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ChainedRequest {
-    /// The chain whose only text is the raw request's fields, such as its tools.
+    /// The chain that stores the raw request's top-level fields, such as its tools, as a single text.
     pub fields: Option<Digest>,
     /// The chain of the raw request's leading items.
     pub items: Option<Digest>,
@@ -85,8 +87,8 @@ pub struct ChainedRequest {
 /// A function that loads a blob by its digest.
 pub type LoadBlob<'a> = dyn Fn(Digest) -> BoxFuture<'a, Result<Blob, UserError>> + Sync + 'a;
 
-/// Reconstructs a complete request from its stored form. `known` may supply a request that was already read, so that a
-/// delta against it needs no further loads.
+/// Reconstructs a complete request from its stored form. `known` may return a request that was already read,
+/// so that a delta against it needs no further loads.
 pub async fn read_request(
     body: Digest,
     load: &LoadBlob<'_>,

@@ -31,7 +31,7 @@ pub struct RowsSpec {
     pub path: PathBuf,
     /// The role to run. Default: the bundle's one role with `fields`, its only role, or its lead.
     pub role: Option<String>,
-    /// The column that identifies a row. Rows that write need one.
+    /// The column that identifies a row. Required if the role calls a tool that writes.
     pub key: Option<String>,
     /// The column of expected values, as `COLUMN` or `FIELD=COLUMN`. It is hidden from the agent, and scores the run.
     pub expected: Option<String>,
@@ -116,7 +116,8 @@ pub struct StoredTable {
     pub rows_in_file: u64,
     /// Total size of the cells that are shown to agents.
     pub shown_bytes: u64,
-    /// A hash of everything that a result depends on besides its row and model; `None` if results are not reused.
+    /// A hash of everything that a row's result depends on, other than the row and the model; `None` if
+    /// results are not reused.
     pub context: Option<Digest>,
     pub placement: RowPlacement,
 }
@@ -140,8 +141,8 @@ pub enum RowPlacement {
     Batch {
         /// Earlier child jobs for this batch. This job runs only the rows that succeeded in none of them.
         earlier: Vec<JobId>,
-        /// The job pauses if this many of its first rows fail. 0 disables the check, because rows have succeeded
-        /// elsewhere.
+        /// The job pauses if this many of its first rows fail. It is 0, which disables the check, if rows
+        /// have already succeeded in another job.
         failures_max: usize,
     },
 }

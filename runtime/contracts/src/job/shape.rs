@@ -42,10 +42,11 @@ pub struct Width {
     /// The part of an answer that must be equal: a JSON pointer such as `/answer`, or `last_line`. Default: all of it.
     #[serde(default)]
     pub compare: Option<String>,
-    /// For `judge`: its role. One with the output `selection` picks an answer; any other writes one. Default: the node's role.
+    /// For `select = "judge"`: the judge's role. A role with the output `selection` picks an answer; any
+    /// other role writes its own. Default: the node's role.
     #[serde(default)]
     pub judge: Option<String>,
-    /// Whether each attempt uses the next of the role's or job's models, instead of being routed.
+    /// Whether the attempts take turns through the role's or job's models, instead of being routed.
     #[serde(default)]
     pub each_model: bool,
     /// How long a cancelled attempt's model call may continue, so that it is charged at its real cost. Default: `30s`.
@@ -94,7 +95,7 @@ pub struct Debate {
     /// Maximum number of rounds, 1 to 8. Default: 2.
     #[serde(default = "two")]
     pub rounds: u32,
-    /// Tokens that the speakers may use. A further round starts only if one like the last would fit.
+    /// Token limit for all speakers. Another round starts only if it would fit at the cost of the last one.
     #[serde(default)]
     pub tokens: Option<u64>,
     /// The part of an answer that must be equal: a JSON pointer such as `/answer`, or `last_line`. Default: all of it.
@@ -164,7 +165,8 @@ pub struct SelectionAnswer {
     expecting = "a table such as `{ about = \"translate German\" }`"
 )]
 pub struct Needs {
-    /// The work in a few words, which are compared with the descriptions and tags of cards.
+    /// A short description of the work, which is matched against the descriptions and tags of capability
+    /// cards.
     pub about: String,
     /// Tags that the card must have.
     pub tags: Vec<String>,
@@ -201,7 +203,7 @@ pub enum Sensitivity {
     /// Everyone in the organization may see it.
     #[default]
     Internal,
-    /// Only some may see it.
+    /// Only authorized people may see it.
     Confidential,
     /// It is regulated or secret.
     Restricted,
@@ -234,9 +236,9 @@ pub enum NodePurpose {
     Subtask {
         /// The task of that agent.
         parent: TaskId,
-        /// Its call of `delegate`.
+        /// The `delegate` call that created the subtask.
         call_id: ToolCallId,
-        /// If its role proposes: the artifact's newest version at the time of that call.
+        /// If the subtask's role proposes changes: the artifact's newest version at the time of that call.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         base: Option<Digest>,
     },
@@ -250,8 +252,8 @@ pub enum NodePurpose {
 }
 
 impl NodePurpose {
-    /// Returns a number that distinguishes this node from siblings with the same prompt, which must not share a cached
-    /// answer.
+    /// Returns a number that distinguishes this node from siblings with the same prompt, so that they do not
+    /// share a cached answer.
     pub const fn sample(&self) -> u32 {
         match self {
             Self::Attempt { number, .. } | Self::Statement { speaker: number, .. } => *number,

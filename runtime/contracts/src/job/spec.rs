@@ -85,7 +85,7 @@ pub struct JobSpec {
     #[schemars(skip)]
     pub trace: Option<TraceParent>,
     /// Whether writes are only recorded, and never executed. A draft requests no approvals and uses no knowledge.
-    // Always serialized: the journal finds later fields by position.
+    // Always serialized, because the journal encodes fields by position.
     #[serde(default)]
     pub draft: bool,
     /// A private copy of the only input directory, in which agents may edit files and run commands. The job yields a patch.
@@ -143,11 +143,11 @@ impl JobSpec {
         !self.is_personal() && self.knowledge.share <= Visibility::Tenant
     }
 
-    /// The label of a new job that may already have run between a backup and its restore. Writes of such a job need
-    /// approval.
+    /// The label for a job that is submitted again after a restore, and may already have run since the backup
+    /// was taken. Its writes need approval.
     pub const RESTORED_LABEL: &'static str = "anthill-restored";
 
-    /// Maximum size of a goal that is read by a program or by the model of a built-in agent.
+    /// Maximum size of a goal that is passed to a program or to a built-in agent's model.
     pub const GOAL_BYTES_MAX: usize = 8 * 1024;
 
     /// Maximum size of the goal of a job whose roles are all run by SDK workers.
@@ -364,12 +364,12 @@ pub struct WorkSpec {
     pub workers_max: u32,
     /// Maximum attempts per task and model when agents crash or stall.
     pub attempts_max: u32,
-    /// Maximum steps per task across all its models; each model leaves the last steps for the next larger one. The default is
-    /// 1 000 if workers run all roles of the bundle.
+    /// Maximum steps per task across all its models. Each model leaves some of the steps for the next larger
+    /// one. The default is 1 000 if SDK workers run all roles of the bundle.
     #[serde(default = "omitted", skip_serializing_if = "is_omitted")]
     #[schemars(!default, !skip_serializing_if)]
     pub steps_per_task_max: u32,
-    /// Maximum tokens per prompt. A longer conversation is replaced by a new one without old tool results and surplus
+    /// Maximum tokens per prompt. A longer conversation is restarted without its old tool results and excess
     /// passages.
     pub context_tokens_max: u32,
     /// Maximum tokens per response, reasoning included. A tight budget lowers it, but not below 2 000.
@@ -535,7 +535,8 @@ pub struct KnowledgeSpec {
     #[serde(with = "share_text")]
     #[schemars(with = "String")]
     pub share: Visibility,
-    /// The kind of task under which shapes, forms of debate and roles are measured. Default: the job's name.
+    /// The task kind under which the outcomes of shapes, debate forms and roles are measured. Default: the
+    /// job's name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
 }

@@ -3,8 +3,8 @@
 //! The lead maintains a [`JobState`] while it runs and rebuilds it when it resumes. Projections and the progress view
 //! use the same fold, so an event means the same everywhere, and a new event needs handling only here.
 //!
-//! The fold uses no clock or randomness and never fails, so a damaged journal cannot stop a reader. An inconsistent
-//! event is a bug in its writer, which [`JobState::check`] detects.
+//! The fold uses no clock or randomness and never fails, so a damaged journal cannot crash a reader. An
+//! inconsistent event is a bug in the code that wrote it; [`JobState::check`] detects it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -115,7 +115,7 @@ pub struct JobState {
     pub set_aside: BTreeSet<String>,
     /// Whether the job paused with a partial result, and the failed tasks have not been retried yet.
     pub retry_due: bool,
-    /// The position of the task that posts each artifact.
+    /// For each artifact, the position of the task that posts it.
     owners: BTreeMap<ArtifactId, usize>,
     /// Whether steps, versions, reviews and receipts are retained, or only the state derived from them.
     keeps_history: bool,
@@ -164,7 +164,7 @@ pub struct JobState {
     /// The job's origin: bundle version, rollout, fork point or parent.
     #[serde(default)]
     pub provenance: Option<Box<Provenance>>,
-    /// Whether the job has ever ended, in which case it may have live forks.
+    /// Whether the job has ever ended, in which case forks of it may have executed writes.
     #[serde(default)]
     pub has_ended: bool,
     /// Artifacts that belong to no task.
@@ -178,10 +178,11 @@ pub struct JobState {
     /// The version of the built-in prompts that the job uses.
     #[serde(default)]
     pub prompts: PromptVersion,
-    /// The positions of the tasks that have each warning.
+    /// For each warning, the positions of the tasks that have it.
     #[serde(default)]
     warned: BTreeMap<TaskWarning, BTreeSet<usize>>,
-    // No `serde(default)`, so that an older snapshot fails to decode and its journal is folded again.
+    // Deliberately not `serde(default)`: an older snapshot must fail to decode, so that its state is rebuilt
+    // from the journal.
     delegations: delegations::Delegations,
     failures: failures::FailureIndex,
 }
@@ -265,7 +266,8 @@ pub struct TaskState {
     /// Switches to fallback models.
     #[serde(default)]
     fallbacks: ThinVec<model_calls::Fallback>,
-    /// Whether a server truncated one of the task's prompts, or the task has a warning that reuse would hide.
+    /// Whether a model server truncated one of the task's prompts, or the task has a warning that would be
+    /// lost if its work were reused.
     #[serde(default)]
     is_truncated: bool,
     /// Whether the current attempt is suspended to wait for a person, a subtask or other tasks.
@@ -798,7 +800,8 @@ impl JobState {
 
     /// Records a review. If a task reviews an artifact that another task posted, the score goes to the posting task.
     fn record_review(&mut self, task_id: TaskId, review: &Review) -> Option<usize> {
-        // A person who objected to a fork's parent has not seen the fork's writes.
+        // A person's review acknowledges the writes so far, unless it is inherited from the forked job: that
+        // person has not seen this fork's writes.
         if review.is_by_person() && review.artifact_id != Review::inherited_id(task_id) {
             self.calls.acknowledge();
         }
@@ -849,8 +852,8 @@ impl JobState {
         state.credited = true;
         state.proposals = Vec::new();
         let task = self.tasks.get(&state.task_id);
-        // Drop finished receipts, or a job with 100,000 tasks would retain the text of as many. A task that may be
-        // retried keeps its receipt, so that it is shown the same signals again.
+        // Drop the receipts of finished tasks, so that memory does not grow with their text. A task that may
+        // be retried keeps its receipt, so that it is shown the same signals again.
         let is_done = |task: &TaskState| match task.status {
             _ if task.is_refused(state.task_id, receipt_id) => true,
             TaskStatus::Succeeded => task.item.is_some() || task.node.is_none(),
@@ -895,8 +898,8 @@ impl JobState {
             } => (*until, obstacle.clone(), provider.clone()),
             _ => (None, None, None),
         };
-        // A model endpoint call is cancelled when another job would stay paused. Keep the cause, but drop the advice on
-        // resuming.
+        // A model endpoint call is cancelled in cases where an ordinary job would stay paused. Keep the cause
+        // from the pause's detail, but drop the advice on resuming.
         if status == JobStatus::Cancelled && self.job_id.is_call() {
             let advice = ["; the job resumes", ": the job stays"].map(|start| self.detail.find(start));
             self.detail
@@ -985,7 +988,8 @@ impl JobState {
         }
     }
 
-    /// Resets a task to pending and reverses its contribution to the counts. Returns its previous output.
+    /// Resets a task to pending and removes it from the counts of finished tasks. Returns its previous
+    /// output.
     pub(super) fn reset_task(&mut self, position: usize) -> Option<Digest> {
         self.score_task(position, None);
         self.calls.close_task(self.tasks.id_at(position));
@@ -1028,8 +1032,8 @@ impl JobState {
         self.set_score(position, score);
     }
 
-    /// Sets a task's score to that of the reused work, unless that score has a different evidence class, such as known
-    /// answers that this job lacks.
+    /// Gives a task the score of the work that it reuses, unless that score has a different evidence class,
+    /// for example because it came from known answers that this job lacks.
     pub(super) fn inherit_score(&mut self, position: usize, score: TaskScore) {
         let class = self.scores.class_of(self.tasks[position].path());
         self.set_score(position, Some(score).filter(|score| score.class == class));

@@ -1,4 +1,4 @@
-//! Recorded steps: work that a task has paid for and must never pay for again.
+//! Recorded steps: calls that a task has already paid for, and that must never be repeated.
 //!
 //! A step is one model response or one tool outcome. Its record references the request and the response by digest. A
 //! resumed task reads them back and continues, without repeating any recorded call.
@@ -15,10 +15,11 @@ use crate::ports::model::{Billing, ModelWarning, TokenCountSource};
 /// The tool through which a model submits its answer as the call's argument.
 pub const POST_ARTIFACT: &str = "post_artifact";
 
-/// The phrase that precedes the provider's error in a pause's detail, if failed tries used up the budget.
+/// The phrase that precedes the provider's error in a paused job's `detail`, if charges for failed model
+/// calls used up the budget.
 pub const FAILED_TRIES: &str = "failed tries were charged";
 
-/// The prefix of a pause's detail if a task reached its step limit.
+/// The prefix of a paused job's `detail` if a task reached its step limit.
 pub const TASK_AT_STEP_LIMIT: &str = "a task has reached `work.steps_per_task_max`";
 
 /// The phase of a task that a step belongs to.
@@ -57,7 +58,8 @@ pub struct StepRecord {
 }
 
 impl StepRecord {
-    /// Returns the breakdown of the step's cost. Event formats 1 and 2 record only whether some tokens were uncounted.
+    /// Returns the breakdown of the step's cost. For a step in event format 1 or 2, it is derived from
+    /// whether the token counts were estimated.
     pub fn billing(&self) -> Billing {
         match &self.details {
             Some(details) => details.billing,
@@ -105,8 +107,8 @@ pub struct CallDetails {
     /// The key under which the answer cache holds this step's answer.
     #[serde(default)]
     pub cache_key: Option<Digest>,
-    /// Whether the cached answer went to a program. A program's next request does not imply that the answer was
-    /// rejected.
+    /// Whether the answer went to a program. If so, a further request does not imply that the cached answer
+    /// was rejected.
     #[serde(default)]
     pub of_program: bool,
     /// The truncated error message of a failed model call or a failed call of a bundle's tool.
@@ -116,14 +118,14 @@ pub struct CallDetails {
     /// among the calls in flight.
     #[serde(default)]
     pub arrival: Option<(u32, u32)>,
-    /// The hashes of the ids by which later calls of the model endpoint can refer to the response.
+    /// Hashes of the ids by which later model endpoint calls can refer to this response.
     #[serde(default)]
     pub names: Vec<Digest>,
     /// The digest of the last link of each [blob chain](super::chain) that stores part of the request. Other calls may
     /// share these chains.
     #[serde(default)]
     pub chains: Vec<Digest>,
-    /// The step's part in a conversation turn.
+    /// Details of the step that are specific to a conversation turn.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub turn: Option<TurnStep>,
 }

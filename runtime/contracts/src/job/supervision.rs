@@ -1,4 +1,5 @@
-//! Supervision settings for a lead's members, and the restarts that a job's journal records.
+//! Settings with which a team's lead supervises its members (the subtasks that it delegates), and the
+//! restarts that a job's journal records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use crate::job::bundle::Bundle;
 use crate::job::event::JobEvent;
 use crate::job::failures::FailureSummary;
 
-/// The members that restart when one of them crashes or fails. Finished members never do.
+/// Which members restart when one of them crashes or fails. Finished members are never restarted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -45,7 +46,7 @@ impl RestartStrategy {
 pub struct Supervision {
     /// The members that restart when one crashes or fails. Default: `one_for_one`.
     pub strategy: RestartStrategy,
-    /// Maximum number of restarts within the period. One more fails the lead. Default: 5.
+    /// Maximum number of restarts within the period. Exceeding it fails the lead. Default: 5.
     pub restarts: u32,
     /// The period in which restarts are counted, excluding time spent in backoff. Default: `1m`.
     pub within: Millis,
@@ -91,8 +92,9 @@ impl Supervision {
     }
 }
 
-/// The key prefix under which a role's supervision is stored among the contracts; no contract name can have it. A field
-/// is not used, because user code constructs `Bundle` and `RoleSpec`, so neither can gain one.
+/// The key prefix under which a role's supervision settings are stored in `Bundle::contracts`; no valid
+/// contract name has it. Adding a field to `Bundle` or `RoleSpec` instead would break user code that
+/// constructs them.
 const KEY_PREFIX: &str = "supervise:";
 
 impl Bundle {

@@ -11,7 +11,7 @@ use crate::codes;
 use crate::digest::Blob;
 use crate::fault::UserError;
 
-/// Maximum number of rows in a batch. A batch of large rows ends earlier.
+/// Maximum number of rows in a batch. A batch also ends when it reaches `BATCH_BYTES`.
 pub const BATCH_ROWS: u64 = 1000;
 const BATCH_BYTES: usize = 2 * 1024 * 1024;
 
@@ -196,7 +196,7 @@ pub struct TableHeader {
     pub format: TableFormat,
     /// The separator, if it is a CSV file.
     pub separator: Option<u8>,
-    /// Whether CSV output needs a byte order mark to be read by the same application as the input.
+    /// Whether CSV output needs a byte order mark, so that the application that wrote the input can read it.
     pub needs_mark: bool,
 }
 

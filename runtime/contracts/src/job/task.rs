@@ -171,7 +171,8 @@ reason_codes! {
     AwaitingApproval = "awaiting_approval",
     /// A write may or may not have taken effect, and a person must resolve it.
     EffectInDoubt = "effect_in_doubt",
-    /// A task would have to restart after an irreversible write, which only a person may request.
+    /// Continuing would restart a task that has made an irreversible write, and only a person may request
+    /// that.
     IrreversibleEffect = "irreversible_effect",
     /// The task that writes the result failed; the result consists of the verified findings.
     WriterFailed = "writer_failed",

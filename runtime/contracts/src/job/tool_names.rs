@@ -17,10 +17,11 @@ pub const DEFAULTS: [&str; 9] = [
     "write_file",
 ];
 
-/// The name under which coding assistants list the tools of skills.
+/// The tool name that coding assistants use for skills. It matches `read_skill` and `run_skill_script`.
 pub const SKILL: &str = "skill";
 
-/// Maps the tool names of coding assistants, in lower case and separated by spaces, to the equivalent built-in tools.
+/// Maps the tool names of coding assistants to the equivalent built-in tools. Each key is a space-separated
+/// list of lowercase names.
 pub const ALIASES: [(&str, &[&str]); 11] = [
     (
         "read read/* read/readfile search/readfile readfile view notebookread",
@@ -67,7 +68,7 @@ pub fn aliased(name: &str) -> &'static [&'static str] {
     found.map_or(&[], |(_, tools)| tools)
 }
 
-/// Length of the prefix that is retained of a name too long for providers. A hash is appended to it.
+/// Number of characters kept of a name that is too long for providers. A hash is appended to them.
 const PREFIX_CHARS: usize = 55;
 
 /// Returns the name under which an MCP server's tool is offered, shortened if necessary. It always contains the

@@ -117,7 +117,8 @@ pub enum WaitRequest {
         /// The last version that the caller knows.
         after: u32,
     },
-    /// A version of a shared artifact. `after` is 0 for a read or change of any artifact that does not wait.
+    /// A version of a shared artifact that is newer than `after`. A read or change of any artifact that
+    /// completes immediately is also recorded as this request, with `after` set to 0.
     Artifact {
         /// The artifact's name.
         name: String,
@@ -134,7 +135,8 @@ pub enum WaitRequest {
         /// The index of this change among the identical changes that share `key`.
         position: usize,
     },
-    /// The outcome of a call that the parent job makes. It is granted if the call has had an effect.
+    /// The outcome of a call that is relayed to the parent job. The request counts as granted if the call
+    /// took effect.
     Parent(Arc<RelayedCall>),
 }
 

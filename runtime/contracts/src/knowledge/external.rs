@@ -169,7 +169,8 @@ pub struct OutcomeReport {
     pub tried: Option<String>,
     /// The reason for a failure, such as the checker's message, for reflection.
     pub why: Option<String>,
-    /// The class to count it as, at most as strong as the API key's. Defaults to the key's class; without a key, to `self_report`.
+    /// The evidence class of the report, at most as strong as the API key's. Defaults to the key's class, or
+    /// to `self_report` without a key.
     pub evidence: Option<EvidenceClass>,
     /// IDs of the recalled lessons that the agent used; only these are credited. Defaults to all of them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -210,7 +211,7 @@ impl OutcomeReport {
 pub enum OutcomeStatus {
     /// The report counts as evidence.
     Counted,
-    /// The report is the agent's own and does not count as evidence. The receipt stays open.
+    /// The agent reported on its own work, which does not count as evidence. The receipt stays open.
     SelfReport,
     /// The receipt already has an outcome.
     Duplicate,
@@ -263,7 +264,7 @@ pub struct LessonProposal {
     pub polarity: Polarity,
     /// One or two sentences that help with other tasks of this kind; at most 600 bytes.
     pub text: String,
-    /// ID of a lesson from the same recall that this one corrects. It is no longer shown.
+    /// ID of a lesson from the same recall that this one corrects. That lesson is then no longer shown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub supersedes: Option<SignalId>,
 }
@@ -302,7 +303,8 @@ pub struct ArmReports {
     pub cost: f64,
 }
 
-/// The recalls of external agents on one node. Unequal shares of reported receipts bias the comparison of the groups.
+/// The recalls of external agents on one node. The comparison of the groups is biased if their outcomes are
+/// reported at different rates.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Reporting")]
 pub struct ExternalRecallStats {
@@ -321,7 +323,8 @@ pub struct ReceiptCall {
     /// The caller's tenant; `None` for all tenants.
     pub tenant: Option<TenantId>,
     pub request: ReceiptRequest,
-    /// Whether the caller lacks a checker's key. Also true for the owner, because local agents act as the owner.
+    /// Whether the caller's outcomes count only as self-reports. This includes the owner, because local
+    /// agents act as the owner.
     #[serde(default)]
     pub is_agent: bool,
 }
@@ -409,7 +412,7 @@ pub struct RecalledTask {
 pub struct PinRequest {
     /// The lesson.
     pub signal: SignalId,
-    /// Whether the tenant's runs are shown it regardless of its evidence.
+    /// Whether the tenant's runs are shown the lesson regardless of its evidence.
     pub pinned: bool,
 }
 

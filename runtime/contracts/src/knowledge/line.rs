@@ -24,7 +24,7 @@ pub fn quotation(text: &str, bytes_max: usize) -> String {
     let mut kept = &line[..line.floor_char_boundary(bytes_max)];
     let is_cut = kept.len() < line.len() || start.len() < text.trim().len();
     if is_cut {
-        // Drop the last, possibly partial token: a truncated secret would not be masked.
+        // Drop the last word, which may have been cut: a truncated secret would not be recognized and masked.
         kept = kept.trim_end_matches(|c: char| c.is_ascii_graphic() && !matches!(c, '"' | ','));
     }
     format!("“{kept}{}”", if is_cut { " …" } else { "" })

@@ -44,27 +44,28 @@ pub struct RecallRequest {
     pub receipt_id: ReceiptId,
     pub job_id: JobId,
     pub task_id: TaskId,
-    /// A digest of the task's content alone: goal, plan node, agent and document. All random choices derive from this
-    /// seed and the snapshot.
+    /// A digest of only the task's content: goal, plan node, agent and document. All random choices derive
+    /// from this seed and the snapshot.
     pub seed: Digest,
     /// The snapshot to read; `None` reads the current knowledge.
     pub cut: Option<SnapshotRef>,
-    /// The number of tasks in this task's plan node. They sample independently, so the more there are, the less often
-    /// each is shown new signals.
+    /// The number of tasks in this task's plan node. They sample signals independently, so each is shown new
+    /// signals less often as their number grows.
     pub peers: u32,
     pub tenant: TenantId,
     /// The kind of task.
     pub scope: ScopePath,
     /// The model, prompts and tools that the run uses.
     pub bundle: BundleClass,
-    /// The text of the task. If a job's task has its own input, that comes first, followed by [`INPUT_END`].
+    /// The text of the task. For a job's task with its own input, that input comes first, followed by
+    /// [`INPUT_END`] and the shared text.
     pub text: String,
     /// Task attributes that triggers may require.
     pub state: BTreeMap<String, String>,
     /// Schemas of the actions that this agent can follow; other actions are not chosen.
     pub schemas: Vec<String>,
-    /// For each schema that enumerates its actions, the arguments that the agent's bundle lists, as canonical JSON. No
-    /// other action of such a schema is chosen.
+    /// The allowed actions of each schema that enumerates them in the agent's bundle, as canonical JSON
+    /// arguments. No other action of such a schema is chosen.
     pub ways: BTreeMap<String, Vec<String>>,
     /// Whether the agent can read text. A program that cannot is shown no text signals.
     pub reads_text: bool,
@@ -75,7 +76,7 @@ pub struct RecallRequest {
     /// The candidate models for routing, in tie-breaking order; empty if the run's model is fixed. The other fields
     /// describe the model that is used if none is chosen.
     pub models: Vec<ModelOption>,
-    /// The success rate above which models are chosen by cost.
+    /// The required success rate. Among the models that reach it, the choice is made by cost.
     pub quality_min: Quality,
     /// The class of evidence that will score the work. If the answers are known in advance, work that passes every
     /// check can still score zero.
@@ -83,14 +84,15 @@ pub struct RecallRequest {
 }
 
 impl RecallRequest {
-    /// Returns the text that is specific to the task. A masked excerpt of it is stored.
+    /// Returns the part of `text` that is specific to this task. A redacted excerpt of it is stored.
     pub fn own_text(&self) -> &str {
         self.shared_text().map_or(&self.text, |shared| {
             &self.text[..self.text.len() - shared.len() - INPUT_END.len()]
         })
     }
 
-    /// Returns the goal and instructions of a job's task that has an input of its own.
+    /// Returns the goal and instructions that the task shares with other tasks, or `None` unless it is a
+    /// job's task with its own input.
     pub fn shared_text(&self) -> Option<&str> {
         let (own, shared) = self.text.rsplit_once(INPUT_END)?;
         (!self.receipt_id.is_external() && !own.trim().is_empty()).then_some(shared)
@@ -121,7 +123,8 @@ pub struct ModelOption {
     pub schemas: Vec<String>,
     /// Like [`RecallRequest::reads_text`], for this model.
     pub reads_text: bool,
-    /// Whether the model is excluded, because checks rejected its work on this task, or the work of a larger model.
+    /// Whether the model is excluded, because checks rejected this model's or a larger model's work on the
+    /// task.
     pub refused: bool,
 }
 

@@ -26,7 +26,7 @@ pub struct ShippedMeasurement {
     pub scope: ScopePath,
     /// Weight of the measurement, in runs; at most 24.
     pub runs: u16,
-    /// Outcome gain over the mean of all strategies, in thousandths.
+    /// Outcome gain relative to the mean of all strategies, in thousandths.
     pub gain_milli: i16,
 }
 
@@ -72,7 +72,7 @@ pub struct SignalRow {
     pub body: SignalBody,
     /// Number of observed runs, decayed.
     pub runs: f64,
-    /// Estimated outcome gain, from the advantages of the runs that used it.
+    /// Estimated outcome gain, based on how much better than expected the runs that used it scored.
     pub gain: Interval,
     /// Number of origins that observed it in use.
     pub origins: usize,
@@ -82,7 +82,8 @@ pub struct SignalRow {
     pub share: Visibility,
     /// Source of the signal.
     pub source: String,
-    /// Measurements shipped with anthill, taken on its own documents; they are added to the observed runs.
+    /// Measurements shipped with anthill, taken on its own documents. They count in addition to the observed
+    /// runs.
     #[serde(default)]
     pub shipped: Vec<ShippedMeasurement>,
     /// Whether an operator has pinned it.
@@ -107,10 +108,10 @@ pub struct ExposureRow {
     pub outcome: f64,
     /// Outcome gain, adjusted for the other signals and the task category.
     pub gain: Interval,
-    /// Runs for which it was selected but withheld, decayed.
+    /// Number of runs for which the signal was selected but withheld, decayed.
     pub withheld: f64,
-    /// Outcome difference between runs that were shown it and runs that it was withheld from; null if it was never
-    /// withheld.
+    /// Difference in outcome between runs that were shown the signal and runs from which it was withheld;
+    /// null if it was never withheld.
     pub against_withheld: Option<Interval>,
     /// Control group runs in the scope, decayed.
     pub control: f64,
@@ -138,7 +139,7 @@ pub struct SignalHistory {
     pub row: SignalRow,
     /// Reasons for its current state.
     pub reasons: Vec<String>,
-    /// Outcome gain measured against the runs that it was withheld from; null if there are none.
+    /// Outcome gain compared with the runs from which the signal was withheld; null if there are none.
     pub measured: Option<Interval>,
     /// The origin that first proposed it.
     pub author: FactOrigin,
@@ -173,7 +174,7 @@ pub enum SelectionDecision {
     BelowZero,
     /// A run follows only one action of each kind, and another ranked higher.
     OtherAction,
-    /// Higher-ranked signals used up the limit.
+    /// Higher-ranked signals used up the limit on signals or tokens.
     NoRoom,
     /// It was revoked, or runs that used it did worse.
     Quarantined,
@@ -300,9 +301,10 @@ pub struct KnowledgeCounters {
     pub proposed: u64,
     /// Proposals that were rejected.
     pub refused: u64,
-    /// Votes for a regime change.
+    /// Votes for a regime change, which is a shift in outcomes that makes older evidence unreliable.
     pub votes: u64,
-    /// Facts from other sources that were rejected, and signals among them that are never shown because of their content.
+    /// Facts received from elsewhere that were rejected, plus received signals that are never shown because
+    /// their content is invalid.
     pub poisoned: u64,
 }
 
@@ -324,7 +326,8 @@ pub struct KnowledgeBaseStats {
     pub lift: Option<f64>,
     /// Equal to `gain`.
     pub against_control: Option<Interval>,
-    /// Gain measured by withholding individual signals. It is biased, because doubtful ones are withheld more often.
+    /// Gain measured by withholding individual signals. It is biased, because uncertain signals are withheld
+    /// more often.
     pub against_withheld: Option<Interval>,
     /// Fraction of recently shown signals that had few observed runs; null if none were shown.
     pub novelty: Option<f64>,
@@ -414,7 +417,7 @@ pub struct KnowledgeQuery {
     /// The model that would run the task; evidence from other models has less weight.
     #[serde(default)]
     pub model: ModelName,
-    /// Success rate above which models are chosen by cost.
+    /// Required success rate. Among the models that reach it, the choice is made by cost.
     #[serde(default)]
     pub quality_min: Quality,
     /// Sampling seed; a different number simulates a different run.
@@ -422,7 +425,7 @@ pub struct KnowledgeQuery {
     pub run: u64,
 }
 
-/// A signal added by a person or a program. It needs evidence like any other.
+/// A signal added by a person or a program. It needs evidence like any other signal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SignalContribution {
@@ -451,7 +454,7 @@ pub struct ContributionOutcome {
     /// The scope under which it was stored, if the given one was the name of a role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<ScopePath>,
-    /// Why it may reach no agent.
+    /// A warning if the signal may never be shown to any agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }
@@ -511,8 +514,8 @@ pub struct RevocationImpact {
 pub struct RemoteRevocationImpact {
     /// Number of nodes that responded.
     pub nodes: u64,
-    /// Runs on those nodes that were shown one of the signals, within receipt retention. Signals are queried in batches of
-    /// 4096, and a run is counted once per matching batch.
+    /// Runs on those nodes that were shown one of the signals and whose receipts are still stored. Signals
+    /// are queried in batches of 4096, and a run is counted once per matching batch.
     pub runs: u64,
     /// Number of jobs that these runs belong to.
     pub jobs: u64,

@@ -62,7 +62,7 @@ impl KindCost {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct JobLessons {
-    /// The lessons that were first learned in it.
+    /// The lessons that were first learned in the job.
     pub learned: Vec<SignalId>,
     /// The lessons that its agents were shown.
     pub used: Vec<UsedLesson>,

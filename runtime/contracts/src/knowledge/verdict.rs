@@ -29,7 +29,7 @@ pub struct JobVerdict {
 }
 
 impl JobVerdict {
-    /// Returns a verdict on one task that teaches no lesson.
+    /// Returns a verdict on one task, without a comment or answer, so that no lesson is made from it.
     pub const fn on_task(task_id: TaskId, rating: Rating) -> Self {
         Self {
             task_id: Some(task_id),
@@ -49,7 +49,7 @@ pub struct VerdictResponse {
     pub unchanged: u64,
     /// The lessons made from the comment and the answer, one for each kind of task.
     pub lessons: Vec<AcceptedLesson>,
-    /// The lessons of the replaced verdicts, which these tasks no longer teach.
+    /// The lessons of the verdicts that were replaced, which are withdrawn for these tasks.
     pub withdrawn: Vec<SignalId>,
 }
 
@@ -63,7 +63,8 @@ impl From<Rating> for RunVerdict {
     }
 }
 
-/// Returns the lesson of a verdict. It omits the task, so tasks with the same correction teach the same lesson.
+/// Returns the lesson text for a verdict's comment and answer. The text omits the task, so the same
+/// correction always yields the same lesson.
 pub fn lesson_text(comment: Option<&str>, answer: Option<&str>) -> Result<Option<String>, UserError> {
     let mut bytes = 0;
     for (name, text) in [("comment", comment), ("answer", answer)] {

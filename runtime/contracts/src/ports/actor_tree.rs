@@ -20,9 +20,10 @@ pub struct ActorTree {
 pub struct NodeTree {
     /// The node.
     pub node_id: Option<NodeId>,
-    /// Its name, which `cluster.name` sets; without one, a lone daemon is `local`.
+    /// The node's name from `cluster.name`; a standalone daemon without one is named `local`.
     pub name: String,
-    /// Its supervisors and actors. Each follows its supervisor, which is the nearest row before it with a lower depth.
+    /// The node's supervisors and actors, depth first. A row's supervisor is the nearest preceding row with a
+    /// lower depth.
     pub actors: Vec<ActorRow>,
     /// The number of jobs and agents that are omitted because the tree is too large.
     pub omitted: u64,
@@ -60,9 +61,9 @@ pub enum ActorState {
     Running,
     /// It has crashed or failed, and is about to start again.
     Restarting,
-    /// Its task waits for a free slot, and has no actor.
+    /// The task is waiting for a free slot, and has no actor.
     Queued,
-    /// Its task waits for members, a child job or a person, and has no actor.
+    /// The task is waiting for subtasks, a child job or a person, and has no actor.
     Waiting,
 }
 
@@ -82,7 +83,8 @@ impl ActorState {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct ActorRow {
-    /// The id by which it can be crashed, such as `NODE:knowledge`, `JOB:lead` or `JOB/TASK`. Supervisors have none.
+    /// The id with which a caller can crash the actor, such as `NODE:knowledge`, `JOB:lead` or `JOB/TASK`.
+    /// Supervisors have none.
     pub id: Option<String>,
     /// Its depth in the tree: the number of its ancestors.
     pub depth: usize,

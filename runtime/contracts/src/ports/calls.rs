@@ -58,7 +58,7 @@ pub struct CallRow {
     pub result_digest: Option<Digest>,
     /// Number of times that the call may have been sent.
     pub sends: u32,
-    /// The earlier call that supplied this one's outcome.
+    /// The earlier call whose outcome was reused for this one.
     pub replays: Option<ToolCallId>,
     /// The call that this one compensates.
     pub undoes: Option<ToolCallId>,

@@ -27,7 +27,7 @@ pub type Resources = BTreeSet<String>;
 /// Whether a node's `offers` satisfy `need`. A need such as `folder:docs@web` names a tenant; an offer without a tenant
 /// applies to all tenants.
 pub fn is_offered(need: &str, offers: &Resources) -> bool {
-    // Elsewhere, as in a model's name, `@` is an ordinary character.
+    // In other kinds of resources, such as model names, `@` is an ordinary character.
     let has_tenant = need.starts_with("folder:") || need.starts_with("bundle:");
     let for_all = need
         .rsplit_once('@')
@@ -106,7 +106,8 @@ pub struct Poll {
 pub struct ClusterPollResult {
     /// All live nodes by rank. The polling node is missing if its lease was expired.
     pub nodes: Vec<Heartbeat>,
-    /// The control version at which each watched space last changed. The highest is the cluster's control version.
+    /// The control version at which each watched (cached) space last changed. The highest is the cluster's
+    /// control version.
     pub versions: BTreeMap<ControlSpace, u64>,
     /// The earliest wake time of the jobs that have no owner.
     pub next_wake: Option<Timestamp>,
@@ -117,9 +118,10 @@ pub struct ClusterPollResult {
 /// The reason for removing a node's row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Departure {
-    /// The node shut down gracefully. No death is counted for its jobs.
+    /// The node shut down gracefully. The `deaths` of its jobs are not incremented.
     Left,
-    /// The node's renewal count stayed at `renewals` for a whole lease period. A death is counted for each of its jobs.
+    /// The node's renewal count stayed at `renewals` for a whole lease period. The `deaths` of each of its
+    /// jobs are incremented.
     Expired {
         /// The observed count. The node is not removed if it has renewed since.
         renewals: u64,
@@ -139,7 +141,7 @@ pub struct Assignment {
     pub needs: Resources,
     /// The number of consecutive owners that died while the job made no progress.
     pub deaths: u32,
-    /// The job's progress when `deaths` was last set. The value is opaque to all but the job's owners.
+    /// The job's progress when `deaths` was last set. Only the nodes that own the job interpret this value.
     pub progress: u64,
 }
 
@@ -211,7 +213,7 @@ pub struct TenantQueue {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CommandId(pub [u8; 16]);
 
-/// A request from one node to another. It is removed when its sender's row is.
+/// A request from one node to another. It is deleted when the sender's row is deleted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterCommand {
     pub id: CommandId,

@@ -40,7 +40,7 @@ pub enum ControlSpace {
     GivenKeys,
     /// Settings that apply to every node of a cluster, such as the policy.
     Settings,
-    /// The shares of budgets that nodes hold, by tenant.
+    /// The portions of each tenant's budget that are allocated to nodes, by tenant.
     Accounts,
     /// The authority, members and revocations of a cluster's fleet.
     Fleet,
@@ -67,7 +67,8 @@ pub enum ControlSpace {
     UserNotes,
     /// The tokens of end users, by expiry.
     UserTokens,
-    /// The hashed end users, conversations and uploads of collected jobs whose lessons remain, by job.
+    /// For each garbage-collected job whose lessons remain: hashes of its end users, conversations and
+    /// uploads, so that the lessons can still be erased. Also holds other records of erasures.
     Teachers,
 }
 

@@ -63,8 +63,8 @@ pub trait Conversations: Send + Sync {
 
 /// The interface through which the agent of a turn accesses its conversation.
 pub trait TurnHost: Send + Sync {
-    /// Returns the steering messages that may join a job, in order. The list is empty unless the job is the current
-    /// turn.
+    /// Returns the steering messages for a job's agent, in order. The list is empty unless the job is the
+    /// conversation's current turn.
     fn steering(
         &self,
         tenant: TenantId,
@@ -132,15 +132,16 @@ pub struct Feedback {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ChatTokenRequest {
-    /// The settings of the user's chats, with `user`.
+    /// The settings of the user's chats. They must include `user`.
     pub settings: ConversationSettings,
     /// The origin of the page that may use it, such as `https://shop.example.com`.
     pub origin: String,
-    /// The only chat that it opens; by default any of this user and agent.
+    /// The only chat that the token gives access to; by default, all chats of this user and agent.
     pub chat: Option<String>,
     /// Its lifetime in seconds, up to 3,600; defaults to 900.
     pub seconds: Option<u32>,
-    /// The page's major version of the AI SDK; by default 7. Version 6 cannot withdraw text.
+    /// The major version of the AI SDK that the page uses; defaults to 7. Version 6 cannot retract text that
+    /// was already streamed.
     pub ai_sdk: Option<u8>,
 }
 
@@ -183,7 +184,7 @@ pub struct ChatToken {
 pub struct ChatGrant {
     /// The token's creator, on whose behalf the turns run.
     pub issuer: Caller,
-    /// The creator's request.
+    /// The request with which the token was created.
     pub terms: ChatTokenRequest,
 }
 
@@ -193,12 +194,13 @@ pub struct ChatGrant {
 pub struct NewMessage {
     /// The text, up to 64 KiB.
     pub text: String,
-    /// The sender's ID for it. A message with a known ID is not added again.
+    /// The sender's ID for the message. A message whose ID is already known is not added again.
     pub id: Option<String>,
     /// The action to take if the conversation is busy.
     #[serde(default)]
     pub if_busy: IfBusy,
-    /// Required for the first message. Later ones replace the settings.
+    /// The conversation's settings. Required in the first message; in a later message, they replace the
+    /// current settings.
     pub settings: Option<ConversationSettings>,
 }
 
@@ -207,18 +209,18 @@ impl NewMessage {
     pub const TEXT_BYTES_MAX: usize = 64 * 1024;
 }
 
-/// The treatment of a message that arrives during a turn.
+/// How to handle a message that arrives during a turn.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum IfBusy {
-    /// It waits.
+    /// The message is queued.
     #[default]
     Queue,
-    /// It joins the current turn after the agent's next tool call, or else waits.
+    /// The message joins the current turn after the agent's next tool call. If there is none, it is queued.
     Steer,
-    /// It cancels the current turn, and is then queued after any earlier messages.
+    /// The message cancels the current turn, and is then queued after any earlier messages.
     Interrupt,
-    /// It is rejected.
+    /// The message is rejected.
     Reject,
 }
 
@@ -226,7 +228,7 @@ pub enum IfBusy {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ConversationSettings {
-    /// The job of each turn, without a goal.
+    /// The job specification used for each turn, without a goal.
     #[schemars(with = "BTreeMap<String, serde_json::Value>")]
     pub job: Box<JobSpec>,
     /// The end user whose notes the agent uses. It cannot be changed.
@@ -239,7 +241,8 @@ pub struct ConversationSettings {
     /// The keys of the conversations that its agent may write to.
     #[serde(default)]
     pub peers: Vec<String>,
-    /// Whether turns teach lessons, which can expose an end user's text to others. Requires the role `operator`.
+    /// Whether lessons are learned from turns, which can expose an end user's text to others. Requires the
+    /// role `operator`.
     #[serde(default)]
     pub learns: bool,
 }
@@ -274,7 +277,7 @@ pub struct ConversationRow {
     pub labels: BTreeMap<String, String>,
     /// The number of messages without a reply.
     pub pending: usize,
-    /// The `seq` of the first of them.
+    /// The `seq` of the first message without a reply.
     pub current: Option<u64>,
     /// The job of the current turn.
     pub job_id: Option<JobId>,
@@ -344,7 +347,7 @@ pub enum ConversationEvent {
         /// The `seq` of the turn's message.
         to: Option<u64>,
     },
-    /// The turn or summary has a job, whose events include live text.
+    /// A job was submitted for the turn or summary. Its events include the live text.
     Submitted {
         /// The job.
         job_id: JobId,
@@ -377,7 +380,7 @@ pub enum ConversationEvent {
     Summary(TurnEnd),
     /// A reply has received feedback.
     Feedback {
-        /// The `seq` of its message.
+        /// The `seq` of the message that was replied to.
         to: u64,
         /// The verdict.
         rating: Rating,
@@ -407,7 +410,7 @@ pub enum MessageSource {
 /// The outcome of a turn.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TurnEnd {
-    /// Its job, unless that was rejected.
+    /// The turn's job; null if its submission was rejected.
     pub job_id: Option<JobId>,
     /// `succeeded`, `failed` or `cancelled`.
     pub status: JobStatus,
@@ -418,11 +421,12 @@ pub struct TurnEnd {
     pub text: String,
     /// The reason why the turn did not succeed, or otherwise its job's warnings.
     pub detail: String,
-    /// All its writes, and its latest reads.
+    /// All of the turn's writes, and its most recent read-only calls.
     pub calls: Vec<TurnCall>,
     /// Its cost.
     pub spent: Amount,
-    /// The `seq` of each message that joined the turn. Their replies repeat this one, without calls and cost.
+    /// The `seq` of each message that joined the turn. Each gets a copy of this reply, without the calls and
+    /// the cost.
     #[serde(default)]
     pub steered: Vec<u64>,
 }

@@ -50,7 +50,8 @@ pub struct ErasureRequest {
     /// Whether the jobs that were shown an erased lesson are erased too.
     #[serde(default)]
     pub with_shown: bool,
-    /// The round to get the result of, from an earlier response to the same request.
+    /// To poll for the result of an erasure in progress: the `round` from an earlier response to the same
+    /// request.
     #[serde(default)]
     pub round: Option<u64>,
 }
@@ -77,7 +78,7 @@ pub struct Erasure {
     pub round: Option<u64>,
 }
 
-/// The data that was erased, or would be, and the data that is out of reach.
+/// The data that was erased, or would be, and the data that the erasure cannot reach.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Erasure")]
 #[non_exhaustive]

@@ -12,8 +12,8 @@ pub trait Extractor: Send + Sync {
     /// Extracts the text of a recognized file, or returns why it cannot be read.
     fn extract(&self, path: &str, bytes: &[u8]) -> Result<ExtractedText, SkipReason>;
 
-    /// Returns the cells of an XLSX file: a named part for each visible sheet, with one JSON list of cells on a line for each row.
-    /// A formula without a stored value is a missing cell.
+    /// Returns the cells of an XLSX file, with one named part per visible sheet and one line per row, each a
+    /// JSON list of cells. A formula without a stored value becomes a missing cell.
     fn cells(&self, bytes: &[u8]) -> Result<ExtractedText, SkipReason> {
         let _ = bytes;
         Err(SkipReason::Binary)

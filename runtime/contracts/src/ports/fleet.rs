@@ -65,7 +65,7 @@ pub struct ProviderNews {
     pub wanted: u32,
     /// The account's rate limit, if the node has discovered it itself.
     pub pace: Option<ProviderPace>,
-    /// The time for which the node will not call the model, if it has found the model to be unavailable.
+    /// How long the node will not call the model, if it has found the model to be unavailable.
     pub closed_for: Option<Millis>,
 }
 
@@ -132,7 +132,7 @@ pub trait PeerRequestHandler: Send + Sync {
     fn answer(&self, from: u64, question: PeerQuestion) -> BoxFuture<'_, Result<PeerAnswer, String>>;
 }
 
-/// A timestamp later than any other. Pass it to check what is valid from now on.
+/// A timestamp later than any other. Pass it to check which keys and tenants are currently valid.
 pub const FROM_NOW_ON: Timestamp = Timestamp(u64::MAX);
 
 /// Signs this node's statements, verifies other nodes' signatures, and looks up the tenants that they may act for.
@@ -140,8 +140,8 @@ pub trait Signatures: Send + Sync {
     /// Signs `bytes` with this node's key (Ed25519, RFC 8032).
     fn sign(&self, bytes: &[u8]) -> [u8; 64];
 
-    /// Whether the node in `by` signed `bytes` with a key that had not been replaced at the time in `by`. Returns
-    /// `false` if the node's key is not known locally.
+    /// Whether a node signed `bytes` with a key that was still current at a given time; `by` holds the node's
+    /// number and that time. Returns `false` if the node's key is not known locally.
     fn is_signed(&self, by: (u64, Timestamp), bytes: &[u8], signature: &[u8; 64]) -> bool;
 
     /// Returns the tenants that a node was allowed to serve at a given time. `None` means all tenants, which applies to
@@ -190,8 +190,8 @@ pub struct FleetNode {
     pub since: Option<Timestamp>,
     /// Latest round-trip time in microseconds; null while the link is down.
     pub round_trip_us: Option<u64>,
-    /// Number of facts that it reports having written and the reporting node has not yet received; null while the link is
-    /// down.
+    /// Number of facts that the node has written, by its own report, and that the reporting node has not yet
+    /// received; null while the link is down.
     pub lag: Option<u64>,
     /// Expiry time of its certificate.
     pub certificate_ends: Timestamp,
@@ -281,8 +281,8 @@ pub struct RotatedAuthority {
     pub fingerprint: String,
 }
 
-/// Lists and manages the nodes of a fleet. Changes require access to all tenants and return when they are durable. Without a cluster,
-/// only the node with the fleet's authority accepts them.
+/// Lists and manages the nodes of a fleet. Changes require access to all tenants, and return once they are
+/// durable. Outside a cluster, only the node with the fleet's certificate authority accepts changes.
 pub trait FleetControl: Send + Sync {
     /// Lists all known nodes, by name. Fails with [`codes::FLEET_NONE`](crate::codes::FLEET_NONE) if this node is not
     /// in a fleet.

@@ -22,7 +22,8 @@ pub const TASK_HEADER: &str = "anthill-task";
 /// The header that names the open steps within which a task makes a model call.
 pub const WITHIN_HEADER: &str = "anthill-within";
 
-/// The built-in bundle whose jobs are single calls of the model endpoint. Their worker is the request itself.
+/// The built-in bundle for jobs that consist of one model endpoint call. The HTTP request itself acts as the
+/// job's worker.
 pub const CALL_BUNDLE: &str = "anthill-endpoint";
 
 /// A role that a worker declares.
@@ -41,10 +42,10 @@ pub struct RoleDeclaration {
     pub model: Option<ModelName>,
     /// Maximum time that a worker may spend on a task, in seconds. Default: 3 600.
     pub seconds_max: Option<u32>,
-    /// Its capability card, by which nodes with `needs` find it.
+    /// The role's capability card, which is matched against the `needs` of plan nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub card: Option<Card>,
-    /// Whether a new version is only stored, so that a rollout can try it.
+    /// Whether to store a new version without activating it, so that a rollout can try it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub candidate: bool,
     /// Whether its worker scores each result, in a step named `anthill-check`.
@@ -72,7 +73,8 @@ pub trait WorkerDirectory: Send + Sync {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Declared")]
 pub struct DeclarationOutcome {
-    /// Whether new jobs use it. If not, a later version or a bundle of the tenant's own is active.
+    /// Whether new jobs use the declared role. If not, a later version or a bundle that the tenant has pushed
+    /// is active instead.
     pub is_in_use: bool,
 }
 
@@ -89,10 +91,11 @@ pub struct LeaseRequest {
     pub slots: usize,
     /// Maximum wait for a task, in seconds: 0 to 25.
     pub wait_seconds: u64,
-    /// Time after its last message or heartbeat at which a lease ends, in seconds: 1 to 300.
+    /// Time without a message or heartbeat after which a lease expires, in seconds: 1 to 300.
     pub lease_seconds: u64,
-    /// The tasks whose handlers are still running in this worker: at most 10 000. A task with an open call is reserved
-    /// for two seconds for the worker that lists it here. A request that omits this field ignores such reservations.
+    /// The tasks whose handlers are still running in this worker; at most 10 000. For two seconds, a task
+    /// with an open call is reserved for the worker that lists it here. A request that omits this field
+    /// ignores such reservations.
     pub holding: Option<BTreeSet<TaskId>>,
 }
 
@@ -120,13 +123,13 @@ pub struct LeaseResponse {
 /// A leased task.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct LeasedTask {
-    /// The token for its messages. It is valid only with the key that leased it.
+    /// The token to send with the task's messages. It is valid only with the API key that leased the task.
     pub token: String,
     /// Its role.
     pub role: String,
     /// Its job.
     pub job_id: JobId,
-    /// The answer to message 0, if it is ready. That message can then be skipped.
+    /// The answer to message 0, which describes the task, if it is ready. That message can then be skipped.
     pub begin: Option<Arc<ProtocolLine>>,
 }
 
@@ -164,7 +167,8 @@ pub struct Heartbeat {
 pub struct LostLeases {
     /// The tokens whose leases have ended.
     pub lost: Vec<String>,
-    /// The lost tokens whose tasks are expected to continue, so that their handlers may wait for the next lease.
+    /// The subset of `lost` whose tasks are expected to continue, so that their handlers may wait for the
+    /// next lease.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub suspended: Vec<String>,
 }

@@ -9,8 +9,8 @@ pub type CallObserver = Box<dyn FnOnce(&ToolOutput) + Send>;
 
 /// Decides whether tool calls may run.
 pub trait Guards: Send + Sync {
-    /// Decides whether a call may run. If the guards track the tool's health, also returns an observer for the tool's
-    /// own output.
+    /// Decides whether a call may run. If the guards track the tool's health, also returns an observer that
+    /// must be given the tool's unmodified output.
     fn judge(
         self: Arc<Self>,
         context: &ToolContext,

@@ -74,7 +74,8 @@ pub enum KeyClaim {
 
 /// Stores the responses to idempotent requests for one day.
 pub trait IdempotencyStore: Send + Sync {
-    /// Claims a key against other nodes. The caller must exclude concurrent requests on its own node.
+    /// Claims a key, so that other nodes do not run the same request. The caller must exclude concurrent
+    /// requests on its own node.
     ///
     /// If the daemon dies before the request ends, retries receive the `interrupted` response, or run again if that is
     /// `None`.

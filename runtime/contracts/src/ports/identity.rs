@@ -1,8 +1,9 @@
 //! Caller identity: roles, credentials and API keys.
 //!
-//! A request's tenant is determined only by its caller's identity. Roles are ordered, and each request requires a
-//! minimum role. A table of individual permissions is not used, because nobody reviews it and its mistakes are silent.
-//! Approving is the only permission outside the roles, because a role that can submit jobs must not imply it.
+//! A request's tenant is determined only by its caller's identity. Roles are ordered, and each request
+//! requires a minimum role. A table of individual permissions is not used, because nobody reviews it and its
+//! mistakes are silent. Approving calls is the only separate permission, because the right to submit jobs
+//! must not imply it.
 
 use futures::future::BoxFuture;
 use schemars::JsonSchema;
@@ -76,7 +77,8 @@ pub struct Caller {
     pub is_owner: bool,
     /// Whether it was granted the permission `approver`; see [`Self::may_approve`].
     pub is_approver: bool,
-    /// The class of evidence of the outcomes that it reports. Commands that nodes forward do not need it.
+    /// The evidence class of the outcomes that the caller reports. It is not needed in commands forwarded
+    /// between nodes.
     #[serde(skip)]
     pub evidence: EvidenceClass,
 }
@@ -94,7 +96,7 @@ impl Caller {
         }
     }
 
-    /// Whether the caller may approve or deny calls, which approvers and admins may.
+    /// Whether the caller may approve or deny calls. Approvers and admins may.
     pub fn may_approve(&self) -> bool {
         self.is_approver || self.role == CallerRole::Admin
     }
@@ -129,7 +131,8 @@ pub fn caller_id(name: &str) -> &str {
 pub enum Credential {
     /// The text of an API key, or a token of an identity provider.
     Key(String),
-    /// The tokens of a console session. No HTTP request can present this pair, so both come from one grant.
+    /// The tokens of a console session. An HTTP request cannot supply this variant, so both tokens are known
+    /// to come from the same OAuth grant.
     SignIn {
         /// The token that identifies the caller.
         token: String,

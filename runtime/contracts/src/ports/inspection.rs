@@ -40,7 +40,8 @@ pub struct SpendingReport {
     pub since: Timestamp,
     /// One row for each day, model and bundle, oldest first.
     pub rows: Vec<BundleSpending>,
-    /// Whether jobs were left out: those beyond 200,000, or beyond 2,000 that an older version ran in a cluster.
+    /// Whether jobs were omitted. At most 200,000 jobs are counted, and at most 2,000 of those that an older
+    /// version ran in a cluster.
     pub is_incomplete: bool,
 }
 
@@ -103,7 +104,7 @@ pub struct WorkerGroup {
 pub struct ProviderStatus {
     /// The provider's name.
     pub name: String,
-    /// Time since which its requests fail, if they do.
+    /// Time at which its requests started to fail; null if they are succeeding.
     pub failing_since: Option<Timestamp>,
     /// The last error; hidden from callers limited to one tenant.
     pub problem: Option<String>,

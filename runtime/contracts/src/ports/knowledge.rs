@@ -36,13 +36,14 @@ pub trait Knowledge: Send + Sync {
         Box::pin(std::future::ready(false))
     }
 
-    /// Returns the right answer from a person's verdict on a task, followed by the verdict's comment in parentheses if
-    /// it has one.
+    /// Returns the correct answer that a person gave in a verdict on a task, followed by the verdict's
+    /// comment in parentheses if it has one.
     fn correction(&self, _tenant: &TenantId, _task_id: TaskId) -> BoxFuture<'_, Option<String>> {
         Box::pin(std::future::ready(None))
     }
 
-    /// Returns whether a person has rejected work with this reply since the answer cache stored it.
+    /// Returns whether a person has rejected work based on this model reply since the answer cache stored the
+    /// reply.
     fn is_reply_rejected(
         &self,
         _tenant: &TenantId,
@@ -172,15 +173,17 @@ pub struct ArchivedFact {
 /// Changes to a [`FactArchive`] that are committed atomically.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ArchiveBatch {
-    /// A random number that distinguishes a resent batch from another one with the same outcomes.
+    /// A random number that distinguishes a retry of this batch from a different batch with the same
+    /// outcomes.
     pub id: i64,
     /// The facts, each key at most once.
     pub facts: Vec<ArchivedFact>,
-    /// The runs whose outcomes these facts count.
+    /// The runs whose outcomes are counted in these facts.
     pub outcomes: Vec<(JobId, ReceiptId)>,
-    /// Whether the nodes have to read the archive, because gossip does not carry these facts. Raises the control version.
+    /// Whether other nodes must read these facts from the archive, because gossip does not carry them. If
+    /// set, the control version is incremented.
     pub is_announced: bool,
-    /// Receipts issued to external agents, so that any node can count them.
+    /// Receipts issued to external agents. They are archived so that any node can count their outcomes.
     pub receipts: Vec<(JobId, ReceiptRow)>,
     /// External agents' receipts to delete.
     pub forgotten: Vec<ReceiptId>,
@@ -189,7 +192,8 @@ pub struct ArchiveBatch {
     pub expired_before: Timestamp,
 }
 
-/// Shared storage for the facts of all nodes of a cluster, and for the runs whose outcomes they count.
+/// Shared storage for the facts of all nodes of a cluster, and a record of the runs whose outcomes have been
+/// counted.
 pub trait FactArchive: Send + Sync {
     /// Returns the facts that have changed since `cursor`, and the next cursor, from one snapshot. Cursor 0 selects all
     /// facts. A fact may be returned more than once.
@@ -202,8 +206,8 @@ pub trait FactArchive: Send + Sync {
     /// Returns a receipt of an external agent, without its conclusion.
     fn receipt(&self, receipt_id: ReceiptId) -> StoreFuture<'_, Option<ReceiptRow>>;
 
-    /// Returns the next page of external agents' receipts after `last`, in ID order. Only the page after the last
-    /// receipt may be empty.
+    /// Returns the next page of external agents' receipts after `last`, in ID order. The page may be empty
+    /// only if there are no more receipts.
     fn receipts_after(&self, last: Option<ReceiptId>) -> StoreFuture<'_, Vec<ReceiptRow>>;
 
     /// Returns whether the outcome of a run is counted.

@@ -43,7 +43,8 @@ pub struct McpServer {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct McpOAuth {
-    /// A registered client, or the URL of a client's metadata. Without one, a login registers a client.
+    /// The ID of a registered client, or the URL of a client metadata document. If omitted, a client is
+    /// registered at login.
     pub client_id: Option<String>,
     pub client_secret: Option<String>,
     /// Whether the client uses the client credentials grant, which needs no user login.

@@ -1,7 +1,7 @@
 //! Model requests, replies and costs, and the [`ModelProvider`] port.
 //!
-//! Every request carries the content of its prompt as structured data as well, so that a provider that is not a
-//! language model can handle it. A language model provider reads only the prompt.
+//! Every request also carries the content of its prompt as structured data, for providers that are not
+//! language models. A language model provider reads only the prompt.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -195,16 +195,16 @@ pub struct ProviderState {
     pub value: Value,
 }
 
-/// The schema of actions that choose how a job is split into tasks, if its spec does not. Their arguments name a plan
-/// of the bundle: `{"shape":"NAME"}`.
+/// The schema of actions that choose how a job is split into tasks, if its spec leaves that open. Their
+/// arguments name a plan of the bundle: `{"shape":"NAME"}`.
 pub const PLAN_SHAPE_SCHEMA: &str = "plan_shape";
 
 /// The schema of actions that choose the model that a worker calls. Their arguments are `{"model":"PROVIDER/NAME"}`.
 /// The runtime generates them from the models that a job's routing lists.
 pub const MODEL_CHOICE_SCHEMA: &str = "model_choice";
 
-/// What an agent that reads and writes words may hand in beside its work: a further field of its answer. It is read
-/// apart from the work, so that a lesson out of form spoils no good answer.
+/// The lessons that a language model agent may propose in an extra field of its answer. The field is parsed
+/// separately from the work, so that a malformed lesson does not invalidate a good answer.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct LessonsAnswer {
     /// Up to three tips for other tasks of this kind; usually none.
@@ -221,7 +221,7 @@ pub struct LessonAnswer {
     pub text: String,
 }
 
-/// What a model answers that is asked for its opinion on finished work.
+/// A reviewing model's verdict on finished work.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct OpinionAnswer {
     /// Whether the work answers the question.
@@ -338,7 +338,8 @@ impl ModelReply {
         self.stop == StopReason::Context && self.text.starts_with(codes::PROMPT_TOO_LONG.id)
     }
 
-    /// Whether this is a failed try that the requester never saw, and that is therefore not replayed.
+    /// Whether this is a failed try that was never returned to the requester, and is therefore skipped on
+    /// replay.
     pub fn is_lost(&self) -> bool {
         self.stop == StopReason::Failed && !self.is_refusal()
     }
@@ -356,7 +357,7 @@ impl ModelReply {
 /// further try needs its own reservation, which keeps retries within the budget.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AfterFailure {
-    /// Send the request again, and pass this back through [`RequestScheduler::retry`].
+    /// Send the request again. This state must be returned by [`RequestScheduler::retry`] for the next try.
     Retry(Retry),
     /// Send it again with its full output limit, because the lowered one truncated the response.
     RetryAtFullLimit,
@@ -449,21 +450,21 @@ pub type DeltaSink = Arc<dyn Fn(ModelDelta) + Send + Sync>;
 /// A provider must await [`Self::next`] and [`Self::place`] before each try, because only the provider knows when a try
 /// can be sent. A request must not hold a slot while it waits for its model to become available.
 pub trait RequestScheduler: Send + Sync {
-    /// Returns the reply to record if the request was dropped while in flight at its provider.
+    /// Returns the reply to record in place of a response, if the request was dropped while in flight.
     fn lost(&self) -> Option<Box<ModelReply>> {
         None
     }
 
-    /// Waits until this request is the node's next one for its model. Other requests wait until the returned permit is
-    /// dropped.
+    /// Waits until this request is first in the node's queue for its model. Other requests wait until the
+    /// returned permit is dropped.
     fn next(&self) -> BoxFuture<'_, RequestPermit>;
 
     /// Waits for a free slot at the provider. The slot is held until the returned permit is dropped.
     fn place(&self) -> BoxFuture<'_, RequestPermit>;
 
-    /// Waits until the journal records that the request is being sent. If its outcome is then never learned, its
-    /// worst-case cost counts as spent. A provider that may incur a cost must await this before each try, after all
-    /// other waits.
+    /// Waits until the journal records that the request is being sent, so that its worst-case cost counts as
+    /// spent if the outcome is lost. A provider that may incur a cost must await this before each try, after
+    /// all other waits.
     fn on_record(&self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))
     }
@@ -495,8 +496,8 @@ pub trait RequestScheduler: Send + Sync {
         false
     }
 
-    /// Whether the request is for a table row. Its job can then try other rows to distinguish a bad request from an
-    /// outage.
+    /// Whether the request is for a table row. If so, the job can try other rows to distinguish a bad request
+    /// from an outage.
     fn is_for_row(&self) -> bool {
         false
     }
@@ -544,8 +545,8 @@ pub trait ModelProvider: Send + Sync {
         None
     }
 
-    /// Sends the request as `turns` permits, retries transient failures, and returns within the provider's own timeout.
-    /// Time spent waiting for permits does not count towards the timeout.
+    /// Sends the request when the scheduler `turns` allows, retries transient failures, and returns within
+    /// the provider's own timeout. Time spent waiting for permits does not count towards the timeout.
     ///
     /// A failed try that may be billed must end the call with a reply instead of an error; see [`AfterFailure`].
     fn complete(
@@ -572,8 +573,8 @@ pub trait Models: Send + Sync {
     /// Returns the provider that serves this model.
     fn provider(&self, model: &ModelName) -> Result<Arc<dyn ModelProvider>, ModelError>;
 
-    /// Whether calling this model would disclose data that was meant to stay local: the agent addressed a local server
-    /// at this host and port, but the model is hosted.
+    /// Whether calling this model would disclose data that was meant to stay local, because the agent
+    /// addressed a local server at `address` (host and port) but the model is hosted remotely.
     fn would_disclose(&self, _address: &str, _model: &ModelName) -> bool {
         false
     }

@@ -1,4 +1,5 @@
-//! Native parts of a role, written in Rust: their traits, and the registry in which the composition root names them.
+//! Native parts of a role (composers, checks and roles written in Rust): their traits, and the registry in
+//! which the composition root registers them by name.
 //!
 //! A purely declarative role needs none of them. Agents call their methods on the blocking pool, so the methods may be
 //! slow and may block on disk I/O. Everything else that they need is passed as arguments. Implementations must be
@@ -52,7 +53,7 @@ pub struct PromptMaterial {
     pub data: Map<String, Value>,
     /// Long content, split into pieces that may be dropped if the prompt gets too long.
     pub pieces: Vec<PromptPiece>,
-    /// The key of the list in `data` that receives the remaining pieces.
+    /// The key in `data` of the list that receives the pieces that are not dropped.
     pub list: &'static str,
     /// The order in which pieces are dropped.
     pub ranking: Ranking,
@@ -74,8 +75,8 @@ pub enum Ranking {
     /// Drops the last pieces first, so that the others keep their numbers.
     #[default]
     Listed,
-    /// Drops the pieces that share the fewest words with the question first. The best piece is truncated before it is
-    /// dropped too.
+    /// Drops the pieces that share the fewest words with the question first. The best piece is truncated if
+    /// necessary, and dropped only as a last resort.
     ByQuestion,
 }
 

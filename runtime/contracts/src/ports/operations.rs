@@ -132,7 +132,8 @@ pub struct Hold {
     pub because: String,
     /// Time at which it was placed.
     pub since: Timestamp,
-    /// Set only in the response to the request, if its scope names nothing known.
+    /// A warning if the scope matches nothing known. Set only in the response to the request that placed the
+    /// hold.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }
@@ -171,7 +172,8 @@ pub struct Degradation {
     pub because: String,
     /// Time at which it was set.
     pub since: Timestamp,
-    /// Set only in the response to the request, if its scope names nothing known.
+    /// A warning if the scope matches nothing known. Set only in the response to the request that set the
+    /// level.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }
@@ -400,7 +402,8 @@ pub struct FinalizeOutcome {
 pub struct CollectionRequest {
     /// Whether to only report what would be removed.
     pub dry_run: bool,
-    /// The round to get the result of, from an earlier response; if omitted, a new round starts.
+    /// To poll for the result of a collection in progress: the `round` from an earlier response. If omitted,
+    /// a new round starts.
     pub round: Option<u64>,
 }
 
@@ -409,8 +412,8 @@ pub struct CollectionRequest {
 pub struct Collection {
     /// Jobs, with their journals.
     pub jobs: u64,
-    /// The subset of these jobs that is removed before the end of retention, because their tenants use too much disk
-    /// space.
+    /// The number of these jobs that are removed before their retention period ends, because their tenants
+    /// use too much disk space.
     #[serde(default)]
     pub early: u64,
     /// Blobs that no other job references.
@@ -447,8 +450,9 @@ pub struct AuditEntry {
     pub command: String,
     /// The object that was changed.
     pub object: String,
-    /// The result: `done`, the new value, or the error code of a rejection. Changes to jobs, nodes or knowledge are logged
-    /// as `asked` before they start, and their result is reported there; a rejection adds a second entry.
+    /// The result: `done`, the new value, or the error code of a rejection. A change to a job, a node or
+    /// knowledge is logged as `asked` before it starts, and its result is not recorded here, unless it is
+    /// rejected, which adds a second entry.
     pub outcome: String,
 }
 
@@ -457,7 +461,8 @@ impl AuditEntry {
     pub const TEXT_CHARS_MAX: usize = 300;
     /// The outcome of a change that is committed together with its entry.
     pub const DONE: &'static str = "done";
-    /// The outcome of a change that is about to start elsewhere.
+    /// The outcome of an entry that is logged before its change is attempted, because the change is stored
+    /// elsewhere.
     pub const ASKED: &'static str = "asked";
 
     /// Creates an entry for a caller's action at the given time, in the caller's tenant.
@@ -477,17 +482,18 @@ impl AuditEntry {
 
 /// Maintenance operations on a daemon.
 pub trait MaintenanceControl: Send + Sync {
-    /// Returns the daemon's health, based on operations that it has actually performed.
+    /// Returns the daemon's health, based on the results of its actual operations.
     fn health(&self) -> BoxFuture<'_, Result<DaemonHealth, UserError>>;
 
     /// Reloads the configuration. An invalid file changes nothing.
     fn reload(&self) -> BoxFuture<'_, Result<ReloadOutcome, UserError>>;
 
-    /// Garbage-collects data that no longer needs to be retained. If the result names a round, it has no other content;
-    /// repeat the request with that round.
+    /// Garbage-collects data that no longer needs to be retained. If the result has a `round`, the collection
+    /// is still running and the counts are empty; repeat the request with that round.
     fn collect(&self, request: CollectionRequest) -> BoxFuture<'_, Result<Collection, UserError>>;
 
-    /// Erases data, or reports what would be erased. If the result names a round, repeat the request with that round.
+    /// Erases data, or reports what would be erased. If the result has a `round`, the erasure is still
+    /// running; repeat the request with that round.
     fn erase(&self, request: ErasureRequest) -> BoxFuture<'_, Result<Erasure, UserError>>;
 
     /// Like [`Self::erase`], but also reports the data that the erasure cannot reach.

@@ -31,7 +31,7 @@ pub struct CallFacts<'a> {
     pub args: &'a Value,
     /// The job's cost so far.
     pub spent: Amount,
-    /// Number of the job's other writes that took effect, may have, or were drafted.
+    /// Number of the job's other writes that took effect, may have taken effect, or were drafted.
     pub writes: u64,
     /// Whether the task has read text that came from neither the submitter nor the bundle's author.
     pub is_untrusted: bool,
@@ -39,8 +39,8 @@ pub struct CallFacts<'a> {
     pub is_draft: bool,
     /// Whether the call compensates another one.
     pub is_undo: bool,
-    /// Whether the call is a step that a program runs itself, and for which the program declares whether it needs
-    /// approval.
+    /// Whether the call is a step that a program runs itself. Such a step is allowed by default, because the
+    /// program declares whether it needs approval.
     pub is_routine: bool,
 }
 
@@ -60,7 +60,7 @@ pub struct PolicyRuling {
     pub decision: PolicyDecision,
     /// Names of the deciding rules, separated by commas; `None` if a default applied.
     pub rule: Option<String>,
-    /// Hash of the deciding rules. A change to any of them voids approvals given under it.
+    /// Hash of the deciding rules. Changing any of these rules invalidates the approvals given under them.
     pub digest: Digest,
     /// Explanation for the agent or the approver; may be empty.
     pub message: String,
@@ -103,10 +103,12 @@ pub trait Rules: fmt::Debug + Send + Sync {
     /// Decides whether a call may run. It must do no I/O, and must deny the call if a rule fails to evaluate.
     fn decide(&self, facts: &CallFacts<'_>) -> PolicyRuling;
 
-    /// Whether any rule could apply to a call of this tool. If not, a call that only reads is not submitted for a decision.
+    /// Whether any rule could apply to a call of this tool. If not, read-only calls of the tool skip the
+    /// policy.
     fn may_apply(&self, tool: &str) -> bool;
 
-    /// Whether a rule denies the call based on partial facts alone. A rule that needs a missing fact does not count.
+    /// Whether a rule denies the call, given only some of its facts. Rules that need a missing fact are
+    /// ignored.
     fn forbids(&self, _facts: &CallFacts<'_>) -> bool {
         false
     }

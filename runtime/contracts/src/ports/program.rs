@@ -37,7 +37,8 @@ pub struct Program {
     /// Input and output format.
     #[serde(default)]
     pub speaks: ProgramIoFormat,
-    /// Environment variables that contain secrets, each with the source that is read when the program starts.
+    /// Environment variables that contain secrets, each with the source from which its value is read when the
+    /// program starts.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub secrets: BTreeMap<String, SecretRef>,
     /// Permissions and resource limits.
@@ -70,8 +71,9 @@ pub struct Permits {
     pub cpu_seconds: u32,
     /// Whether to refuse to run it on a machine that cannot enforce all of these limits.
     pub strict: bool,
-    /// Whether it may change the permissions, owners, timestamps and extended attributes of every file that its user
-    /// owns. If false, it can change the first three only on files that it may write, and other such calls fail.
+    /// Whether it may change the permissions, owners, timestamps and extended attributes of every file that
+    /// its user owns. If false, it can change permissions, owners and timestamps only on files that it may
+    /// write, and all other attribute changes fail.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub attributes: bool,
 }
@@ -263,8 +265,8 @@ pub trait Process: Send {
     /// Resets the count of output bytes, so that a server's output is limited per request and not over its lifetime.
     fn reset_output_count(&mut self) {}
 
-    /// Treats output without a trailing newline as a complete line once the program has been silent for a second and
-    /// the given function accepts it.
+    /// Treats output without a trailing newline as a complete line once the program has been silent for a
+    /// second, provided that the given predicate accepts the output.
     fn accept_unterminated(&mut self, _is_whole: fn(&[u8]) -> bool) {}
 
     /// Serves the program's requests to the model endpoint, if its `may.network` lists the endpoint.
@@ -328,7 +330,7 @@ impl Exit {
         } else {
             how
         };
-        // The hint precedes stderr, whose end is truncated in long messages.
+        // Put the hint before stderr, because long messages are truncated at the end.
         let how = match &self.hint {
             Some(hint) => format!("{how} ({hint})"),
             None => how,

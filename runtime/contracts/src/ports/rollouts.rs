@@ -19,14 +19,16 @@ use crate::ports::clock::Timestamp;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RolloutRequest {
-    /// The new version. For a pushed bundle, its number, by default the newest. For a bundle that the operator has
-    /// listed, the name under which the new directory is listed.
+    /// The new version. For a pushed bundle, this is its number, which defaults to the newest. For a bundle
+    /// that the operator has listed in the configuration, it is the name under which the new directory is
+    /// listed.
     pub candidate: Option<String>,
-    /// Percentage of new jobs to shadow before any runs on the candidate; null for no such stage.
+    /// Percentage of new jobs to shadow before any live job runs on the candidate; null to skip the shadow
+    /// stage.
     pub shadow_percent: Option<u8>,
     /// The budget of all shadows, in US dollars.
     pub shadow_usd: Usd,
-    /// Tenants that get the candidate of a listed bundle first, for all their jobs.
+    /// For a bundle that the operator has listed: the tenants whose jobs all run on the candidate first.
     pub tenants: BTreeSet<TenantId>,
     /// Increasing percentages of new jobs, each from 1 to 99. After the last one, the candidate gets all jobs.
     pub steps: Vec<u8>,
@@ -34,8 +36,8 @@ pub struct RolloutRequest {
     pub jobs: u32,
     /// Percentage by which the candidate's cost per success may exceed the stable version's.
     pub cost_tolerance_percent: u32,
-    /// Maximum time that a stage waits for its open jobs once `jobs` of them have started. Jobs that take longer count
-    /// as failures.
+    /// Maximum time that a stage waits for its unfinished jobs, counted from when `jobs` jobs have started.
+    /// Jobs that take longer count as failures.
     pub wait: Millis,
 }
 
@@ -124,7 +126,7 @@ impl RolloutState {
 pub struct RolloutTally {
     /// Jobs that have ended.
     pub jobs: u64,
-    /// Jobs without a clean result.
+    /// Jobs that did not succeed, had a failed task or tool call, or only drafted their writes.
     pub failures: u64,
     /// Jobs with a call that was denied without involving an approver.
     pub denials: u64,
@@ -193,7 +195,7 @@ impl RolloutTally {
 pub enum RollbackTrigger {
     /// More jobs fail.
     Failures,
-    /// A success costs more than is tolerated.
+    /// The cost per success exceeds the tolerance.
     Cost,
     /// More jobs have denied calls.
     Denials,
@@ -221,8 +223,8 @@ impl RollbackTrigger {
 pub struct RollbackEvidence {
     /// The criterion.
     pub trigger: RollbackTrigger,
-    /// Starts at 1. At 100 the candidate is rolled back; for an equally good candidate, the probability of that is at
-    /// most 1%.
+    /// The strength of the evidence, starting at 1. At 100 the candidate is rolled back, which happens to an
+    /// equally good candidate with a probability of at most 1%.
     pub value: f64,
 }
 
@@ -242,7 +244,7 @@ const FAILURES_TOLERANCE: f64 = 0.1;
 // This type is stored, so new fields need a default.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Rollout {
-    /// Identifies it in the provenance of its jobs.
+    /// The ID by which the provenance of its jobs refers to the rollout.
     pub rollout_id: Digest,
     /// The name by which jobs refer to the bundle.
     pub bundle: String,
@@ -278,13 +280,13 @@ pub struct Rollout {
     pub by: String,
     /// Time of the start.
     pub started_at: Timestamp,
-    /// Maximum time that a stage with enough jobs waits for the ones that are still open.
+    /// Maximum time that a stage waits for unfinished jobs once enough jobs have started.
     #[serde(default = "default_wait")]
     pub wait: Millis,
     /// The number of jobs that the stage waits for.
     #[serde(default)]
     pub awaited_jobs: usize,
-    /// The latest jobs from before the rollout of the tenants that get the candidate first.
+    /// The baseline for the tenants that get the candidate first: their latest jobs from before the rollout.
     #[serde(default)]
     pub of_earlier: RolloutTally,
 }
@@ -308,7 +310,7 @@ impl Rollout {
         self.is_active() && matches!(self.stages.get(self.stage), Some(RolloutStage::Shadow(_)))
     }
 
-    /// Whether the jobs so far fail to show that the candidate is about as good as the stable version.
+    /// Whether the jobs so far leave doubt that the candidate is about as good as the stable version.
     pub fn is_in_doubt(&self) -> bool {
         let baseline = match self.stages.get(self.stage) {
             Some(RolloutStage::Tenants(_)) if self.of_earlier.jobs >= Self::BASELINE_MIN => self.of_earlier,

@@ -1,9 +1,9 @@
 //! The services that anthill offers to a caller, whether in the caller's own process, alongside a daemon, or over a
 //! network.
 //!
-//! Each service is bound to one caller, by a [`ServiceProvider`] or by a client that holds the caller's key. No method takes
-//! a tenant, so none can omit the tenant check, and data that the caller may not see is reported as nonexistent. A
-//! tenant argument on each read is not used, because one wrong argument would expose all of another team's data.
+//! Each service is bound to one caller, by a [`ServiceProvider`] or by a client that holds the caller's key.
+//! No method takes a tenant, so none can omit the tenant check, and one wrong argument cannot expose another
+//! tenant's data. Data that the caller may not see is reported as nonexistent.
 //!
 //! Errors are user-facing. Their codes indicate what to do, and are the same on both sides of a network.
 
@@ -104,10 +104,11 @@ pub struct CallerServices {
 pub struct PrivatePath {
     /// The absolute path. Each `/*` at its end matches one more component.
     pub path: String,
-    /// The replacement, such as the name under which the operator has listed the path. A `*` expands to the last
-    /// matched component.
+    /// The replacement, such as the name under which the operator has listed the path. A `*` in it expands to
+    /// the last matched path component.
     pub name: String,
-    /// Whether users' own text may plausibly mention the path. It is then left unchanged in such text.
+    /// Whether the path is common enough to occur in text that users write. If so, it is not replaced in such
+    /// text.
     pub is_common: bool,
 }
 
@@ -142,8 +143,8 @@ pub trait ServiceProvider: Send + Sync {
         ))))
     }
 
-    /// Resolves, with the error to report, once a change in flight cannot finish soon because the cluster's database is
-    /// unavailable. The default never resolves.
+    /// Resolves when the cluster's database is unavailable, so that a change in flight cannot finish soon,
+    /// and yields the error to report. The default never resolves.
     fn outage(&self) -> BoxFuture<'static, UserError> {
         Box::pin(std::future::pending())
     }
@@ -291,7 +292,8 @@ pub struct Resumption {
     pub budget: Option<BudgetLimits>,
     /// Work to invalidate and redo, with everything that depends on it. The job may already have ended.
     pub invalid: Option<InvalidWork>,
-    /// For a table with failed rows: the model for them and for the rows that have not run.
+    /// For a table job with failed rows: the model to use for those rows and for the rows that have not run
+    /// yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub model: Option<ModelName>,
 }
@@ -341,7 +343,8 @@ pub trait JobControl: Send + Sync {
     /// Approves or denies a call that is waiting for approval. Returns the updated call once the decision is durable.
     fn approve(&self, approval_id: ApprovalId, verdict: ApprovalVerdict) -> PortFuture<'_, CallView>;
 
-    /// Returns whether the submitter of a job may approve its calls, or `None` if that is unknown without a request.
+    /// Returns whether the submitter of a job may approve its calls, or `None` if finding out would need a
+    /// network request.
     fn allows_self_approval(&self) -> Option<bool> {
         None
     }
@@ -381,8 +384,8 @@ pub trait KnowledgeReads: Send + Sync {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    /// Exports all facts that the tenant may transfer elsewhere, except the ones in `known`, which is an earlier export
-    /// or empty.
+    /// Exports all facts that the tenant may transfer elsewhere. Facts in `known`, which is an earlier export
+    /// or empty, are omitted.
     fn export(&self, known: Vec<u8>) -> PortFuture<'_, Vec<u8>>;
 }
 
@@ -391,8 +394,9 @@ pub trait KnowledgeControl: Send + Sync {
     /// Chooses lessons for the task of an external agent, and issues a receipt.
     fn recall(&self, query: RecallQuery) -> PortFuture<'_, RecallResponse>;
 
-    /// Like [`Self::recall`], for a call of the model endpoint. Reuses the receipt and lessons of the earlier response
-    /// with this digest, if it has any. The receipt is erased when any of the given end users is.
+    /// Like [`Self::recall`], for a call of the model endpoint. If the earlier response with the given digest
+    /// has a receipt, that receipt and its lessons are reused. Erasing any of the given end users also erases
+    /// the receipt.
     fn recall_for_call(
         &self,
         query: RecallQuery,
@@ -509,7 +513,7 @@ pub trait JobAdmission: Send + Sync {
         Ok(())
     }
 
-    /// Returns the resources that this node lists in its card. Blocks on disk I/O.
+    /// Returns the resources that this node advertises in its `NodeCard`. Blocks on disk I/O.
     fn offers(&self) -> Resources {
         Resources::new()
     }
@@ -521,8 +525,8 @@ pub trait JobAdmission: Send + Sync {
         Resources::new()
     }
 
-    /// Returns the subset of `needs` that this node meets, including needs that no card can list, such as paths. Blocks
-    /// on disk I/O.
+    /// Returns the subset of `needs` that this node meets, including needs that a `NodeCard` cannot list,
+    /// such as paths. Blocks on disk I/O.
     fn met(&self, needs: Resources) -> Resources {
         needs
     }
@@ -538,7 +542,8 @@ pub trait JobAdmission: Send + Sync {
         None
     }
 
-    /// Returns the tenants that have a queue, each with the number of jobs that it may have beyond [`Self::jobs_max`].
+    /// Returns the tenants that have a job queue, each with the number of jobs that may wait in it once
+    /// [`Self::jobs_max`] is reached.
     fn queues(&self) -> std::collections::BTreeMap<TenantId, usize> {
         std::collections::BTreeMap::new()
     }

@@ -47,12 +47,13 @@ pub trait InputSources: Send + Sync {
     /// Returns up to `bytes_max` raw bytes of a file, from offset `start`. Must reject a path outside the inputs.
     fn bytes(&self, path: &str, start: u64, bytes_max: u64) -> Result<Vec<u8>, SourceError>;
 
-    /// Finds a quotation in a document, either exactly or in an equivalent form (Unicode composition, line endings,
-    /// typographic characters, markup). Returns its range, at most [`PLACE_BYTES_MAX`] long, and the file's own text in
-    /// that range.
+    /// Finds a quotation in a document, either exactly or in an equivalent form (Unicode composition, line
+    /// endings, typographic characters, markup). Returns its range, at most `QUOTE_RANGE_BYTES_MAX` long, and
+    /// the file's own text in that range.
     fn locate(&self, path: &str, quote: &str) -> Result<Option<LocatedQuote>, SourceError>;
 
-    /// Returns the page, slide or cells, the table header and the extracted text of a range in a document.
+    /// Returns the provenance of a range in a document: its page, slide or cells, its table header, and the
+    /// extracted text that it refers to.
     fn provenance(&self, path: &str, range: SourceRange) -> Result<Provenance, SourceError> {
         let _ = (path, range);
         Ok(Provenance::default())
@@ -69,7 +70,8 @@ pub trait InputSources: Send + Sync {
         None
     }
 
-    /// Whether the input directory was uploaded, in which case an enclosing repository does not apply.
+    /// Whether the input directory was uploaded, in which case the ignore rules and tracked files of an
+    /// enclosing Git repository do not apply.
     fn is_upload(&self) -> bool {
         false
     }
@@ -190,7 +192,8 @@ impl SourceError {
         let others = skipped.iter().filter(|file| file.reason != SkipReason::OwnOutput);
         let mut others: Vec<&SkippedFile> = others.collect();
         let own = skipped.len() - others.len();
-        // List binary files last: a scanned contract matters more than the images next to it.
+        // List binary files last, because a skipped document matters more to the user than the images next to
+        // it.
         others.sort_by_key(|file| file.reason == SkipReason::Binary);
         let named = others.iter().take(NAMED_FILES_MAX);
         let mut causes: Vec<String> = named

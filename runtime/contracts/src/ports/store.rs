@@ -78,10 +78,10 @@ pub struct ReclaimedStorage {
     pub bytes: u64,
 }
 
-/// The thoroughness with which deleted data is purged from a store's files.
+/// How thoroughly deleted data is purged from a store's files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scrub {
-    /// Empties the log, and rewrites the file if that is quick.
+    /// Truncates the write-ahead log, and rewrites the database file if that is quick.
     Routine,
     /// Rewrites the file regardless of its size. Writes are blocked in the meantime.
     Full,
@@ -176,8 +176,8 @@ pub const ALL_ROWS: Range<u64> = 0..u64::MAX;
 
 /// Projections of the journals for users and later jobs: tables that can be rebuilt from the journals.
 pub trait ReadModels: Close + Send + Sync {
-    /// Returns the tenant's newest finished task with this memo key. Tasks that the job `asker` has just finished may
-    /// be missing, because a job does not wait for its own projections.
+    /// Returns the tenant's newest finished task with this cache key. Tasks that the requesting job `asker`
+    /// has just finished may be missing, because a job does not wait for its projections to be updated.
     fn memo(
         &self,
         asker: JobId,
@@ -248,8 +248,8 @@ pub trait ReadModels: Close + Send + Sync {
         Box::pin(async move { Ok(spent.await?.remove(&tenant).unwrap_or_default()) })
     }
 
-    /// Counts the jobs that have not ended. The latest changes may be missing, because this is polled frequently and
-    /// must not burden a writer.
+    /// Counts the jobs that have not ended. The latest changes may be missing, because this is polled
+    /// frequently and must not slow down writers.
     fn open_jobs(&self) -> BoxFuture<'_, Result<OpenJobs, StoreError>>;
 
     /// Returns the approximate disk usage of each of a tenant's jobs, in bytes. The latest changes may be missing.
@@ -266,7 +266,8 @@ pub trait ReadModels: Close + Send + Sync {
     }
 }
 
-/// Counts of open jobs by tenant and pause reason. Jobs without a reason are running, or would be if they had a lead.
+/// Counts of open jobs by tenant and pause reason. Jobs without a reason are not paused: they are running or
+/// waiting for a lead.
 pub type OpenJobs = BTreeMap<(TenantId, Option<ReasonCode>), u64>;
 
 /// Model costs. Only the token and dollar fields of the amounts are used.
@@ -274,8 +275,8 @@ pub type OpenJobs = BTreeMap<(TenantId, Option<ReasonCode>), u64>;
 pub struct Costs {
     /// The cost based on usage that providers reported.
     pub known: Amount,
-    /// The cost charged at its upper bound. A step whose end is not journaled counts from the time at which its request
-    /// was sent.
+    /// The cost that was charged at its upper bound. A step with no journaled end is included from the time
+    /// at which its request was sent.
     pub unknown: Amount,
 }
 
@@ -332,8 +333,8 @@ impl JobFilter {
         }
     }
 
-    /// Returns a substring that the JSON of every matching row contains. Users' text cannot imitate it, because JSON
-    /// escapes its quotes.
+    /// Returns a substring that the JSON of every matching row contains, for use as a prefilter. Text written
+    /// by users cannot contain it, because JSON escapes quotes within strings.
     pub fn row_text(&self) -> Option<String> {
         if let Some(parent) = self.forks_of {
             return Some(format!(r#""fork":{{"parent":"{parent}""#));
@@ -448,8 +449,8 @@ pub struct JobRow {
     /// The key of the conversation of which it is a turn, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conversation: Option<String>,
-    /// The cost of its own calls by day and model, excluding child jobs. Absent in a cluster's rows from older
-    /// versions.
+    /// The cost of the job's own calls by day and model, excluding child jobs. Absent in rows that an older
+    /// version wrote in a cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spending: Option<Vec<DailySpending>>,
 }
@@ -524,7 +525,7 @@ impl JobRow {
             (JobStatus::Paused | JobStatus::Failed, Some(ReasonCode::ModelError)) => {
                 Some(self.code_in_detail().unwrap_or(&codes::MODEL_UNAVAILABLE))
             }
-            // An input that was never readable has its own code.
+            // An input that was never readable has a different code, which `detail` then contains.
             (JobStatus::Failed | JobStatus::Paused, Some(ReasonCode::InputChanged)) => {
                 Some(self.code_in_detail().unwrap_or(&codes::INPUT_CHANGED))
             }
@@ -652,7 +653,7 @@ pub struct TaskRow {
     /// The child job that works on the task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub child: Option<Arc<Child>>,
-    /// Whether the plan has continued without its node, so that it cannot be redone.
+    /// Whether a plan patch has dropped the task's node, so that the task cannot be redone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dropped: bool,
 }
@@ -684,7 +685,7 @@ pub struct QuestionRow {
     pub about: BTreeMap<String, String>,
 }
 
-/// The work of one model from a list on a task.
+/// The work that one model from a routing list did on a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TierRow {
     /// The model.
@@ -794,7 +795,8 @@ pub struct AuditReport {
 pub struct AuditLogReport {
     /// Entries checked.
     pub entries: u64,
-    /// Hash over the ends of all chains. Keep a copy elsewhere to detect a log that was rewritten as a whole.
+    /// Hash over the last entries of all chains. Keep a copy elsewhere to detect a log that was rewritten as
+    /// a whole.
     pub head: Option<Digest>,
     /// Descriptions of entries that were changed, inserted or removed.
     pub flaws: Vec<String>,

@@ -84,8 +84,8 @@ impl ToolSpec {
         !self.effect.writes()
     }
 
-    /// Returns the name and value of the attribute that a task has if it is offered this exact tool definition. Lessons
-    /// about the tool require this attribute.
+    /// Returns the name and value of the task attribute that identifies this exact tool definition. Tasks
+    /// that are offered the tool have the attribute, and lessons about the tool require it.
     pub fn attribute(&self) -> (String, String) {
         let schema = self.schema.to_string();
         let digest = Digest::of_parts([&self.name, &self.description, &schema].map(String::as_bytes));
@@ -114,7 +114,7 @@ pub struct BundleTool {
     pub result: Option<Arc<Value>>,
     /// The tool's implementation.
     pub run: ToolRun,
-    /// The way in which the idempotency key is passed to a tool that writes.
+    /// How the idempotency key is passed to a tool that writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<ToolKey>,
     /// The probe that determines whether a write took effect.
@@ -203,7 +203,7 @@ impl Success {
     }
 }
 
-/// The way in which the idempotency key is passed to a tool and its probe.
+/// How the idempotency key is passed to a tool and its probe.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ToolKey {
     /// The header of an HTTP tool, or the environment variable of a program.
@@ -230,7 +230,8 @@ pub struct WriteProbe {
 pub struct Undo {
     /// A write tool of the same bundle.
     pub tool: String,
-    /// Its arguments, each as `args#/POINTER` or `result#/POINTER` into the call that is undone.
+    /// That tool's arguments. Each is a pointer into the call being undone: `args#/POINTER` or
+    /// `result#/POINTER`.
     pub take: BTreeMap<String, String>,
 }
 
@@ -277,9 +278,9 @@ pub enum WriteStep {
 pub enum WriteOutcome {
     /// The write took effect, with this result.
     Done(String),
-    /// The receiver rejected this send, or the probe found no trace of the write.
+    /// The receiver rejected this attempt, or the probe found no trace of the write.
     NoEffect(String),
-    /// This send did not reach the receiver; another one may succeed.
+    /// This attempt did not reach the receiver; a retry may succeed.
     NotSent(String),
     /// The receiver did nothing, and requests a retry later.
     Later {
@@ -415,7 +416,8 @@ impl BundleTool {
         }
     }
 
-    /// Returns the arguments that the tool's schema describes, which excludes a person's answers to an MCP server.
+    /// Returns `arguments` without the fields that hold a person's answers to an MCP server, which the tool's
+    /// schema does not describe.
     pub fn declared<'a>(&self, arguments: &'a Value) -> Cow<'a, Value> {
         let mut arguments = Cow::Borrowed(arguments);
         if matches!(self.run, ToolRun::Mcp(_))
@@ -491,8 +493,8 @@ pub struct ToolOutput {
     /// A remark by the runtime, such as that an approver edited the arguments.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
-    /// Whether this output replaces the unknown outcome of the same call, which ended an earlier run of the calling
-    /// program.
+    /// Whether this output replaces an earlier unknown outcome of the same call. That outcome ended the
+    /// calling program's previous run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_repeat: bool,
 }
@@ -565,8 +567,8 @@ pub struct ToolContext {
     pub setting: Arc<TaskProperties>,
     /// The tools that the job's bundle defines.
     pub own: Arc<BundleTools>,
-    /// Whether the output must not be truncated, as a program requires. A model is shown only the start of a long
-    /// output.
+    /// Whether the output must not be truncated, because a program will read it. A model is shown only the
+    /// start of a long output.
     pub needs_whole: bool,
     /// The call's trace span, which is propagated to the programs and servers that execute it.
     pub span: Option<TraceParent>,
@@ -605,8 +607,9 @@ pub trait Toolbox: Send + Sync {
 
 /// Calls tools of MCP servers.
 pub trait McpClient: Send + Sync {
-    /// Sends one call, unless the server's tool differs from `locked`. Connecting to the server and the call itself may
-    /// each take the server's `seconds_max`. Dropping the future cancels the call.
+    /// Sends one call, unless the server's definition of the tool differs from `locked`. Connecting to the
+    /// server and the call itself may each take the server's `seconds_max`. Dropping the future cancels the
+    /// call.
     fn call<'a>(
         &'a self,
         context: &'a ToolContext,

@@ -1,6 +1,6 @@
 //! The ports of a [workspace](crate::job::workspace): its files, and the programs that run in a copy of them.
 //!
-//! Changes are passed as blobs that are opaque to all but the implementation. All methods block, except
+//! Changes are passed as blobs whose format is private to the implementation. All methods block, except
 //! [`Workspace::call`].
 
 use std::fmt;
@@ -41,7 +41,8 @@ pub trait Workspace: Send + Sync {
     /// Returns the maximum duration of a call.
     fn time_max(&self) -> Duration;
 
-    /// Starts a program with a temporary directory that holds these files. Its changes are discarded.
+    /// Starts a program with a temporary directory that holds the files of this copy. The program's changes
+    /// are discarded.
     fn start(
         &self,
         program: &Program,

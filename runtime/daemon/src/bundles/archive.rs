@@ -43,7 +43,8 @@ pub fn pack(dir: &Path) -> Result<Vec<u8>, UserError> {
     let whole = pack_files(dir, files.clone())?;
     let layout = Layout::detect(&files);
     let count = files.len();
-    // A coding assistant's skills must not prevent its agents from being pushed.
+    // If a coding assistant's skills make the archive invalid or too large, omit them, so that its agents can
+    // still be pushed.
     let foreign = &SKILL_FOLDERS[usize::from(layout.has_parts())..];
     files.retain(|path, _| {
         layout.is_role_file(path) || !foreign.iter().any(|folder| Path::new(path).starts_with(folder))
@@ -93,7 +94,7 @@ pub(crate) fn read(archive: &[u8]) -> Result<Bundle, UserError> {
     })?;
     let known = RuntimeCatalog {
         natives: built_in_natives().names(),
-        // Programs are rejected whether or not they are installed.
+        // A pushed bundle may not run programs, so it does not matter which are installed.
         has_program: None,
         ..known_names()
     };
@@ -128,7 +129,8 @@ fn unpack(archive: &[u8]) -> Result<(Option<String>, Files), StoreError> {
         found = inside.collect();
     }
     let layout = Layout::detect(&found);
-    // A symbolic link that replaces a directory must be reported, not ignored.
+    // Retain the paths of part folders too, so that a symbolic link in place of one is reported instead of
+    // ignored.
     found.retain(|path, _| {
         layout.contains(path) || PART_FOLDERS.contains(&path.as_str()) || parts::is_candidate(layout, path)
     });
@@ -202,7 +204,8 @@ fn runs_program(role: &RoleSpec) -> bool {
 
 /// Describes how a tool could access the daemon's host or its private network, or returns `None` if it cannot.
 fn host_access(run: &ToolRun) -> Option<&'static str> {
-    // A domain name may resolve to a private address only if the operator allows it.
+    // Only domain names are safe, because they may resolve to a private address only if the operator allows
+    // it.
     let has_name = |host: &String| {
         let url = page_url::expand(&format!("https://{host}/"), &Map::new());
         url.is_ok_and(|url| url.domain().is_some())

@@ -206,7 +206,8 @@ impl<'a> BundleListing<'a> {
                 self.found.insert((*folder).to_owned(), Err(error));
             }
         }
-        // A project may have an unrelated folder of that name.
+        // A project's skills folder may hold unrelated files. If it has no `SKILL.md`, retain only Markdown
+        // files and errors.
         let has_skills = self.found.keys().any(|name| name.ends_with("/SKILL.md"));
         let mut found = Vec::from_iter(self.found);
         found.retain(|(name, file)| {
@@ -264,7 +265,7 @@ impl<'a> BundleListing<'a> {
         let has_roles = self.layout().uses_roles_folder()
             && self.found.keys().any(|name| self.layout().is_role_file(name));
         if !has_roles {
-            // The search below counts these entries again.
+            // Do not count these entries toward the limit, because the search below lists them again.
             let entries = self.entries;
             self.add_children("", ListingDepth::Files, &mut vec![self.root.clone()])?;
             self.add("agents", ListingDepth::TreeWithoutPackages)?;
@@ -418,7 +419,8 @@ impl<'a> BundleListing<'a> {
         let is_hidden =
             parts.any(|part| part.starts_with('.') && !part.starts_with("..") && !is_servers(&part));
         let is_markdown = target.extension().is_some_and(|ending| ending == "md");
-        // All files of programs and skills are read, but only the Markdown files of agents.
+        // Whether the link may lead into a hidden directory. The rule is stricter for programs and skills,
+        // whose files are all read, than for agents, of which only Markdown files are read.
         let may_be_hidden = match name.split('/').next() {
             Some(PROGRAMS | SERVERS) => false,
             _ if is_skill_path(name) => inside

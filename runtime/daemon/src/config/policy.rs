@@ -29,7 +29,7 @@ pub struct PolicyConfig {
 impl PolicyConfig {
     /// Rejects values that would silently have no effect.
     pub(super) fn check(&self) -> Result<(), UserError> {
-        // A reload would find standard input empty, and drop every rule.
+        // Reject standard input: a reload would find it empty, and drop every rule.
         if [Some(Path::new("")), Some(Path::new("-"))].contains(&self.file.as_deref()) {
             let message = "invalid `policy.file`: expected the path of a file, not standard input";
             return Err(UserError::new(&codes::SPEC_VALUE, message));

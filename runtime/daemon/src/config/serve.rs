@@ -151,7 +151,8 @@ impl ServeConfig {
         ))
     }
 
-    /// Returns the normalized `url`, or else the daemon's address `own`, without a trailing slash.
+    /// Returns the normalized `url` if it is set, and otherwise `own`, the daemon's listen URL. The result
+    /// has no trailing slash.
     pub fn url_or(&self, own: Option<&str>) -> Option<String> {
         let url = self.url.as_deref().and_then(|url| reqwest::Url::parse(url).ok());
         url.as_ref()
@@ -181,8 +182,8 @@ impl ServeConfig {
         })
     }
 
-    /// Returns a warning if there are several tenants and some entries are open to all of them. Counts `tenants` and
-    /// the tenants that the configuration names or admits through OIDC.
+    /// Returns a warning if there are several tenants and some folders or bundles are open to all of them.
+    /// The tenants counted are `tenants` and those that the configuration names or admits through OIDC.
     pub fn open_entries_warning(&self, mut tenants: BTreeSet<TenantId>) -> Option<String> {
         tenants.extend(self.tenants.keys().cloned());
         tenants.extend(

@@ -94,7 +94,8 @@ pub struct CronSchedule {
 impl CronSchedule {
     /// Parses an expression and the name of a time zone.
     pub fn new(cron: &str, zone: &str) -> Result<Self, String> {
-        // A list of hours then runs once on the day that summer time ends, as in Vixie cron.
+        // With `NoWildcard`, a schedule with fixed hours runs only once on the day that summer time ends, as
+        // in Vixie cron.
         let parser = CronParser::builder()
             .year(Year::Disallowed)
             .sloppy_ranges(true)

@@ -51,8 +51,8 @@ pub struct OutputFolderRecord {
     pub jobs: VecDeque<(JobId, Digest)>,
     /// The absolute path of each job's configuration file.
     pub configs: VecDeque<(JobId, PathBuf)>,
-    /// The content digest of each written file, with the digest of its job's request. The latter is unknown for results
-    /// of older versions.
+    /// The content digest of each written file, with the digest of its job's request. The request digest is
+    /// `None` for results that older versions wrote.
     pub contents: VecDeque<(Digest, Option<Digest>)>,
     /// The names of the written files.
     pub names: VecDeque<String>,
@@ -70,7 +70,8 @@ impl OutputFolderRecord {
         }
     }
 
-    /// Records the digests of a brief written by an older version, which stored none, unless the brief has been edited.
+    /// Records the digests of a brief that an older version wrote without recording them. Does nothing if the
+    /// brief has been edited.
     fn adopt_legacy_brief(&mut self) {
         if results::unchanged_brief(&self.path).is_none() {
             return;

@@ -46,8 +46,8 @@ where
     }
 }
 
-/// A type-erased agent that serves an inbox. The second argument contains the names of the tools that are Rust
-/// functions.
+/// A type-erased agent that runs the task of an inbox. The second argument contains the names of the tools
+/// that are Rust functions.
 pub(super) type ErasedAgent =
     Box<dyn Fn(Arc<TaskInbox>, Arc<BTreeSet<String>>) -> BoxFuture<'static, ()> + Send + Sync>;
 

@@ -53,7 +53,7 @@ struct AgentContextInner {
     slots: Semaphore,
     /// The name of the first call that was dropped.
     dropped: SetOnce<String>,
-    /// The number of calls so far for each name and arguments.
+    /// The number of calls so far, by the digest of their name and arguments.
     call_counts: Mutex<HashMap<Digest, u32>>,
 }
 
@@ -69,8 +69,8 @@ impl Context {
         }))
     }
 
-    /// Prompts the job's model, which also receives the lessons and the reasons why the last round was rejected. A
-    /// truncated response or a refusal is an error.
+    /// Prompts the job's model, which also receives the lessons and the reasons why the task's previous round
+    /// was rejected. A truncated response or a refusal is an error.
     pub async fn ask(&self, prompt: impl Into<String>) -> Result<String> {
         self.ask_text(prompt.into(), None).await
     }
@@ -199,8 +199,8 @@ impl Context {
         Ok(reply.text)
     }
 
-    /// Returns a call's arguments and its key, which counts identical calls. The key makes the call's identity
-    /// independent of its order among other calls.
+    /// Returns a call's arguments and its key. The key is the call's ordinal among identical calls, so its
+    /// identity does not depend on the order of other calls.
     fn identify(&self, name: &str, arguments: Map<String, Value>) -> (Map<String, Value>, String) {
         let text = canonical_json(&arguments.clone().into());
         let mut counts = self.0.call_counts.lock().unwrap_or_else(PoisonError::into_inner);

@@ -10,7 +10,7 @@ use serde_json::Value;
 /// Maximum number of response characters quoted in an error.
 const QUOTED_CHARS_MAX: usize = 200;
 
-/// The object around any other type, because providers accept only an object as a schema's root.
+/// A wrapper for types that are not JSON objects, because providers accept only an object as a schema's root.
 #[derive(JsonSchema)]
 #[expect(dead_code, reason = "only its schema is used")]
 struct Response<T> {

@@ -1,7 +1,7 @@
 //! Process statistics from the operating system. Except for the open file limit, they are available only on Linux.
 //!
-//! The common crate for this is not used, because it adds two dozen dependencies and needs a C library to be built on
-//! macOS.
+//! The usual crate for process metrics is not used, because it adds two dozen dependencies and needs a C
+//! library to be built on macOS.
 
 use std::fs;
 

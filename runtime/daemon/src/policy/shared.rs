@@ -104,7 +104,7 @@ impl SharedPolicy {
             let head = self.head().await?;
             self.sync().await?;
             let changed = self.state().applied.differing_keys(&own);
-            // Even an empty policy is stored, so that no later start can publish a stale one.
+            // Store even an empty policy, so that a node that starts later cannot publish a stale one.
             if (changed.is_empty() && head.is_some()) || self.replace(head, &own).await? {
                 self.sync().await?;
                 return Ok(changed);

@@ -5,8 +5,9 @@
 //! process would; reopening only the stores under a running node would not be enough. Client connections belong to the
 //! daemon context, which outlives incarnations.
 //!
-//! This is `rest_for_one`, but no supervisor implements it: a supervisor would stop the failed store immediately and
-//! count each restart, whereas the store must serve reads until someone frees disk space, however long that takes.
+//! This is the `rest_for_one` strategy, but it is not left to a supervisor. A supervisor would stop the
+//! failed store immediately and count each restart, whereas the store must serve reads until someone frees
+//! disk space, however long that takes.
 //!
 //! ```text
 //! daemon
@@ -97,7 +98,7 @@ pub(super) struct DaemonContext {
     pub(super) identities: KeyAndTokenAuthenticator,
     /// The control store, which contains API keys and other small records.
     pub(super) control: Arc<dyn AuditedControl>,
-    /// The prompt database handle, if the daemon is a node of a cluster.
+    /// The database handle whose operations fail during an outage, if the daemon is a node of a cluster.
     pub(super) database: Option<Database>,
     /// The URL of the daemon's TCP port, once it is bound.
     pub(super) local_url: Arc<OnceLock<String>>,
@@ -210,7 +211,7 @@ impl DaemonContext {
 pub(super) struct Incarnation {
     /// The node's membership in the cluster.
     pub(super) cluster: Cluster,
-    /// The patient database handle that the cluster's coordinator uses.
+    /// The database handle whose operations retry until an outage ends. The cluster's coordinator uses it.
     patient: Option<Database>,
     local_node: LocalNode,
     pub(super) jobs: JobService,
@@ -298,7 +299,8 @@ impl Incarnation {
         let hashes = context.reloader.follow(cluster);
         let control = Arc::clone(&context.control);
         context.private_paths.follow(cluster, control);
-        // A change that was confirmed before its subscriber was registered must still apply to the first job.
+        // Apply pending control changes before any job starts, including those that were confirmed before
+        // their subscribers registered.
         let fleet = build_fleet_service(context, config, local_node, cluster);
         cluster.apply_changes().await?;
         let knowledge = build_knowledge_service(context, config, local_node, jobs, &fleet);
@@ -395,10 +397,11 @@ impl Incarnation {
         }
     }
 
-    /// Aborts pending database operations if the lease has lapsed, because no pause can be written then. Returns
-    /// whether it did.
+    /// Aborts pending database operations if the lease has lapsed, because jobs then cannot record their
+    /// pause. Returns whether it aborted them.
     fn abort_if_disconnected(&self) -> bool {
-        // A node that knows it was expired can reach the database, which fences its writes.
+        // A node that knows that its lease was expired is not disconnected: it can reach the database, which
+        // fences its writes.
         let is_cut_off = !self.cluster.is_lease_valid() && !self.cluster.is_lost();
         if is_cut_off {
             self.patient.iter().for_each(Database::make_prompt);
@@ -545,8 +548,8 @@ fn build_gateway(context: &DaemonContext, parts: &ReloadTargets, cluster: &Clust
     gateway
 }
 
-/// Builds the inspector, which produces the daemon's reports, and the schedule, webhook and gateway services that it
-/// holds. Only the inspector and those services' own tasks refer to them.
+/// Builds the inspector, which produces the daemon's reports. This also builds the schedule, webhook and
+/// gateway services, which only the inspector and their own tasks refer to.
 fn build_inspector(
     context: &DaemonContext,
     parts: &ReloadTargets,

@@ -19,7 +19,8 @@ use crate::config::Config;
 use crate::notices;
 use crate::services::cluster::{Cluster, ClusterArguments};
 
-/// Joins the cluster under a new node ID. `database` contains the prompt handle and the incarnation's patient handle.
+/// Joins the cluster under a new node ID. `database` contains two handles: the first fails during an outage,
+/// and the second, the incarnation's own, retries until the outage ends.
 pub(super) async fn join(
     config: &Config,
     database: Option<(&Database, &Database)>,

@@ -181,7 +181,7 @@ pub(super) async fn wait_for_journal(context: &DaemonContext, patience: Duration
 
 /// Whether the journal exists and there is enough free space to reopen the stores.
 async fn can_reopen(context: &DaemonContext, present: Option<&Incarnation>) -> bool {
-    // The current node holds the last copy of a deleted journal open.
+    // Do not close the current node while the journal is deleted: its open file is the last copy.
     if !context.has_journal() {
         return false;
     }
@@ -218,7 +218,7 @@ async fn restart(context: &DaemonContext, present: &mut Option<Incarnation>) -> 
         if !stopped.cluster.is_lost() {
             stopped.drain(Duration::ZERO).await;
         }
-        // Closing only repeats the error that stopped it.
+        // Closing would only repeat the error that stopped the incarnation.
         let _ = stopped.close().await;
     }
     *present = Some(start_with_retry(context).await?);

@@ -141,7 +141,8 @@ impl JobAdmission for DaemonAdmission {
             !self.files.is_upload_storage(&input.path)
                 && are_for_other_tenants(serve.folders.values().filter(holds), tenant)
         };
-        // A job records its bundle's own name, which need not be the one in the configuration.
+        // A job records the name that its bundle declares, which may differ from the bundle's key in the
+        // configuration.
         let is_bundle_lost = |name: &str| {
             let has_name = |entry: &&ServedDirectory| {
                 bundles::open(&entry.path).is_ok_and(|roles| roles.bundle().name == name)
@@ -176,7 +177,8 @@ impl JobAdmission for DaemonAdmission {
             .workspace
             .as_ref()
             .is_some_and(|workspace| workspace.hidden || workspace.apply);
-        // A job records its bundle's own name, which need not be the one in the configuration.
+        // A job records the name that its bundle declares, which may differ from the bundle's key in the
+        // configuration.
         let is_offered = |name: &str| {
             let has_name = |entry: &ServedDirectory| {
                 entry.is_for(tenant)
@@ -213,7 +215,7 @@ impl JobAdmission for DaemonAdmission {
             _ => return self.needs_before_admission(spec),
         };
         let mut needs = needs::of_inputs(spec);
-        // If the roles cannot be read now, the node that claims the job works out the rest.
+        // If the roles cannot be read now, the node that claims the job computes the remaining needs.
         if let Some(roles) = roles {
             needs.extend(needs::of_roles(spec, &roles));
             needs.extend(needs::of_prices(spec, &roles));
@@ -229,7 +231,7 @@ impl JobAdmission for DaemonAdmission {
         needs
     }
 
-    /// A call continues after its client has disconnected, so the limit on connections alone does not limit calls.
+    /// Model calls need a limit of their own, because a call continues after its client has disconnected.
     fn calls_max(&self) -> usize {
         self.serve.now().connections_max
     }
@@ -258,7 +260,8 @@ fn is_trusted_path(caller: &Caller, path: &Path) -> bool {
 }
 
 impl DaemonAdmission {
-    /// Returns the needs of a job whose caller has not been checked, so only bundles of its tenant are read.
+    /// Returns the needs of a job that has not passed admission. Its caller is unchecked, so only bundles
+    /// available to its tenant are read.
     fn needs_before_admission(&self, spec: &JobSpec) -> Resources {
         let mut needs = needs::of_inputs(spec);
         let roles = match &spec.bundle {
@@ -276,14 +279,15 @@ impl DaemonAdmission {
                 place.ok().flatten().and_then(|place| bundles::open(&place).ok())
             }
         };
-        // Any node can reject an invalid job.
+        // An invalid job needs nothing for its roles, because any node can reject it.
         if let Some(roles) = roles.filter(|roles| planner::validate_spec(spec, roles).is_ok()) {
             needs.extend(needs::of_roles(spec, &roles));
         }
         needs
     }
 
-    /// Returns the path or name under which an input is journaled. The first tenant is the job's; an upload may be the second one's.
+    /// Returns the path or name under which an input is journaled. The first of `tenants` is the job's
+    /// tenant; an upload may also belong to the second.
     fn resolve_input(&self, path: &Path, tenants: [&TenantId; 2]) -> Result<PathBuf, UserError> {
         let serve = self.serve.now();
         let refused = || {
@@ -366,7 +370,7 @@ impl DaemonAdmission {
                 };
                 Ok(BundleRef::Folder(std::path::absolute(&place).unwrap_or(place)))
             }
-            // An address would let a caller use another tenant's bundle.
+            // Reject a content address, which would let a caller use another tenant's bundle.
             BundleRef::Kept { name, .. } => refused(Path::new(&name)),
         }
     }
@@ -409,7 +413,8 @@ impl DaemonAdmission {
         };
         let of_roles = roles.iter().flat_map(|roles| roles.bundle().roles.values());
         let mut models = spec.models(of_roles);
-        // If the job sets no model, agents that run in SDK workers name one in each call.
+        // Do not check the default model: if the job sets none, agents in SDK workers name a model in each
+        // call.
         if roles
             .as_ref()
             .is_some_and(|roles| planner::is_worker_bundle(roles.bundle()))

@@ -10,7 +10,7 @@ use anthill_contracts::ports::control::ControlStore;
 use anthill_contracts::ports::operations::AuditEntry;
 use tracing::warn;
 
-/// A change that the audit log records as requested; empty if the service has no audit log.
+/// A requested change that has been recorded in the audit log; empty if the service has no audit log.
 #[derive(Default)]
 pub(super) struct AuditedRequest(Option<(Arc<dyn ControlStore>, AuditEntry)>);
 

@@ -212,7 +212,8 @@ impl PushedBundles {
         self.0.sweep(None, &BundleRecord::default()).await
     }
 
-    /// Returns the bundle API for `caller`. It does not remove a bundle for which `runs_on` reports open jobs.
+    /// Returns the bundle API for `caller`. It does not remove a bundle for which `is_in_use` reports open
+    /// jobs.
     pub fn control(&self, caller: &Caller, is_in_use: BundleInUseCheck) -> Arc<dyn BundleControl> {
         Arc::new(TenantBundles {
             shared: Arc::clone(&self.0),
@@ -256,7 +257,7 @@ impl PushedBundlesInner {
             return Ok(VersionedBundleRecord::default());
         }
         let known = match self.control.get(ControlSpace::Bundles, row.clone()).await {
-            // Only a listing returns the version of a damaged row.
+            // `get` fails on a damaged row, so list the rows to find its version.
             Err(StoreError::Corrupt { .. }) => self.records(Some(tenant)).await?.remove(&row),
             found => found?.map(|row| self.decode(&row)).transpose()?,
         };
@@ -302,8 +303,9 @@ impl PushedBundlesInner {
         })
     }
 
-    /// Removes the unreferenced blobs of one tenant or of all tenants. Blobs of the just `removed` record get no grace
-    /// period. Nothing is removed for a tenant with a damaged record, which may refer to any blob.
+    /// Removes the unreferenced blobs of one tenant or of all tenants. The blobs of `removed`, a record that
+    /// was just deleted, get no grace period. Nothing is removed for a tenant with a damaged record, which
+    /// may refer to any blob.
     async fn sweep(&self, tenant: Option<&TenantId>, removed: &BundleRecord) -> Result<(), UserError> {
         let filter = FileFilter {
             kind: FileKind::Bundle,
@@ -405,7 +407,8 @@ impl TenantBundles {
                 outcome: format!("version {}", version.number),
                 ..self.audit_entry(command, name)
             };
-            // In a cluster, only a write proves that an earlier attempt has reached the replica.
+            // In a cluster, write even an unchanged record, because only a write proves that an earlier
+            // attempt has reached the replica.
             let is_done = record == old.record && !self.shared.files.is_shared();
             let swap = ControlChange::Swap(ControlSpace::Bundles, row);
             if is_done || self.shared.control.record(entry, Some(swap)).await? {

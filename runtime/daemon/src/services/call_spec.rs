@@ -34,7 +34,7 @@ pub(super) fn is_call(spec: &JobSpec) -> bool {
     *spec == plain
 }
 
-/// The prefix of the labels that are added if a request names its end user in several ways.
+/// The prefix of the labels that hold the additional names of an end user, if a request gives several.
 pub(super) const USER_ALIAS: &str = "user-alias";
 
 /// Returns the name under which a call's end user is stored. A name that is invalid for a job, for example because it

@@ -1,7 +1,8 @@
 //! A node's membership in its cluster: its lease, its view of the other nodes, control changes and commands.
 //!
-//! Four tasks share the work, so that nothing delays a renewal: one polls, one expires silent nodes, one applies control changes and
-//! one exchanges commands. A single daemon runs none of them: its tables are in memory and its lease is the directory lock.
+//! Four separate tasks do the work, so that nothing delays a lease renewal: one polls, one expires silent
+//! nodes, one applies control changes and one exchanges commands. A single daemon runs none of them: its
+//! tables are in memory and its lease is the directory lock.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -38,7 +39,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct ClusterArguments {
     /// A fresh ID that no node has used before.
     pub node_id: NodeId,
-    /// The node's card, which states its lease period.
+    /// The node's card: the description that it publishes to the other nodes, including its lease period.
     pub card: NodeCard,
     /// A handle whose operations fail during a database outage.
     pub prompt: Arc<dyn Coordinator>,
@@ -76,7 +77,7 @@ struct MembershipState {
     lease: NodeLease,
     card: NodeCard,
     cards: Arc<BTreeMap<NodeId, NodeCard>>,
-    /// The nodes that the last poll found silent for a whole period.
+    /// The nodes that the last poll found silent for a whole lease period.
     silent: Vec<(NodeId, Departure)>,
     /// When the last successful poll was sent.
     polled_at: Duration,

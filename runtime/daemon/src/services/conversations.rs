@@ -4,7 +4,8 @@
 //! and all other steps are idempotent. The node that accepts a message advances it immediately. A stored timer (a
 //! "wake") makes the leader take over if that node fails.
 //!
-//! Leases are not used, because they would need the same idempotence after a takeover, plus request forwarding.
+//! Leases are not used, because the steps would still have to be idempotent after a takeover, and requests
+//! would have to be forwarded.
 
 use std::collections::{BTreeSet, HashMap};
 use std::panic::AssertUnwindSafe;
@@ -170,8 +171,8 @@ impl ConversationService {
         }
     }
 
-    /// Stores a wake and returns its row name. The name includes `seq`, so that a driver that has not seen that entry
-    /// cannot remove it.
+    /// Stores a wake and returns its row name. The name includes `seq`, so that a driver that has not yet
+    /// seen entry `seq` cannot remove the wake.
     async fn schedule(
         &self,
         address: &ConversationAddress,

@@ -3,8 +3,9 @@
 //! Separate commands can join a node to a fleet, or revoke other nodes, while its daemon is running. The fleet folder
 //! is therefore polled, on a thread that may block on the disk. Without a fleet, polling is all that this module does.
 //!
-//! The links belong to an incarnation. The next incarnation may have lost state, for example after a full disk, and new
-//! links announce every node to it again. Links that outlive incarnations would have to remember what to announce.
+//! The links belong to one incarnation, because the next one may have lost state, for example after a full
+//! disk. New links announce every node to it again, whereas links that outlived incarnations would have to
+//! remember what to announce.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -168,8 +169,8 @@ impl FleetService {
 
     async fn watch_folder(&self) {
         let mut rounds = delayed_interval(FOLDER_POLL_INTERVAL);
-        // Start with new links: before a restart, this task may have read a revocation without applying it to the old
-        // ones.
+        // Start with new links: before this task was restarted, it may have read a revocation without
+        // applying it to the existing links.
         self.stop_links().await;
         let mut known = self.0.state().credentials.clone();
         while !self.0.state().is_ended {
@@ -410,7 +411,8 @@ impl FleetParts {
     /// Reads the fleet folder. Returns `None` if the node belongs to no fleet. Performs blocking I/O.
     fn read_folder(&self, known: Option<Credentials>) -> Result<Option<FleetFolderContents>, UserError> {
         let listen = listen_address(&self.config, &self.folder)?;
-        // A change is reported only once and may be a revocation, so nothing fallible may follow this.
+        // `refresh` reports a change only once, and the change may be a revocation, so nothing after this may
+        // fail.
         let (credentials, is_changed) = match known {
             Some(credentials) => {
                 let is_changed = credentials.refresh()?;
@@ -552,7 +554,7 @@ struct FleetTransport(Weak<FleetServiceInner>);
 
 impl Transport for FleetTransport {
     fn send(&self, to: u64, message: Vec<u8>) {
-        // A message that is dropped for lack of links is requested again later.
+        // Without links the message is dropped. The peer requests the missing facts again later.
         if let Some(links) = self.0.upgrade().and_then(|shared| shared.links()) {
             links.send(to, message);
         }
@@ -704,7 +706,7 @@ impl FleetControl for CallerFleet {
 }
 
 /// Redacts a node for an unprivileged caller, leaving its name and state. Addresses and problems are only for
-/// operators, and no tenant may see how much is written on a node.
+/// operators, and the lag would reveal how much is written on a node.
 fn redact_details(node: &mut FleetNode) {
     node.address.clear();
     node.round_trip_us = None;

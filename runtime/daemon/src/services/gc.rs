@@ -63,12 +63,12 @@ const ROUND_DELAY_MIN: Duration = Duration::from_mins(10);
 /// The additional delay between rounds. It is cut short if a tenant's disk quota causes a rejection.
 const IDLE_DELAY: Duration = Duration::from_hours(6);
 
-/// Minimum retention of uploads and keys, regardless of the configuration, because their job may be about to be
-/// submitted.
+/// Minimum retention of uploads and idempotency keys, regardless of the configuration, because their job may
+/// be about to be submitted.
 const RETENTION_MIN: Millis = Millis(60 * 60 * 1000);
 
-/// The number of jobs read per page. A store with a damaged journal scans all jobs for each page, and a row takes a few
-/// KB.
+/// The number of jobs read per page. This balances memory, a few KB per row, against the full scan that each
+/// page costs if a journal is damaged.
 const PAGE_ROWS: usize = 500;
 
 /// The version of a keep marker's row, which is written only once.
@@ -114,8 +114,8 @@ pub struct Collector {
     pub(crate) conversations: OnceLock<Arc<ConversationService>>,
 }
 
-/// The kind of operator that set a keep marker, which retains a job regardless of its age. A tenant's operator cannot
-/// release the marker of an operator of all tenants.
+/// The kind of operator that set a keep marker. A keep marker retains a job regardless of its age. A tenant's
+/// operator cannot release one that an operator of all tenants set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum KeepScope {
     /// An operator of all tenants.
@@ -231,8 +231,8 @@ impl Collector {
         }))
     }
 
-    /// Records a round's outcome and its caller in the audit log, and returns the outcome. This is done last, because
-    /// on a full disk the round frees the space for the entry.
+    /// Records a round's outcome and its caller in the audit log, and returns the outcome. The entry is
+    /// written after the round, because a full disk has no space for it until then.
     pub async fn audit_collection(
         &self,
         caller: &Caller,
@@ -294,7 +294,8 @@ impl Collector {
         let keep = serve.now().keep;
         let now = self.arguments.clock.now();
         let mut collection = Collection::default();
-        // Continue even without current sizes, because the store may need the freed space to update them.
+        // Continue even if the disk usage cannot be updated, because the store may first need the space that
+        // this round frees.
         let mut surpluses = Surpluses::new();
         let checked = self.find_surpluses(&mut surpluses).await;
         if let Err(problem) = &checked {
@@ -315,8 +316,8 @@ impl Collector {
             control.forget_trail(retention_cutoff(now, keep.audit)).await?;
         }
         let laid_out = self.collect_programs(dry_run).await?;
-        // Data that journals refer to is collected last: a damaged journal blocks its collection, and must not block
-        // the rest too.
+        // Collect the data that journals refer to last. A damaged journal makes that step fail, and must not
+        // prevent the other steps.
         self.ensure_leader()?;
         let (uploads, bytes) = self
             .collect_uploads(retention_cutoff(now, keep.uploads), dry_run)
@@ -643,7 +644,7 @@ pub async fn offline<T>(
     Ok(value)
 }
 
-/// Returns the cutoff that is `time` before `now`, but at least the minimum retention ago.
+/// Returns the cutoff for a retention period of `time`, which is raised to `RETENTION_MIN` if it is shorter.
 fn retention_cutoff(now: Timestamp, time: Millis) -> Timestamp {
     Timestamp(now.0.saturating_sub(time.max(RETENTION_MIN).0))
 }

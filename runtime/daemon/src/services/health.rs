@@ -67,7 +67,7 @@ enum DaemonPhase {
     Stopping,
 }
 
-/// A readiness condition that its own task reports, and that takes effect immediately.
+/// A readiness condition that a dedicated task reports, and that takes effect immediately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ReadinessCondition {
     /// The store is not damaged.
@@ -239,7 +239,7 @@ impl Vitals {
         self.state().phase = DaemonPhase::Running;
     }
 
-    /// Marks the process as not ready for the reason `why`, until [`Self::opened`] is called.
+    /// Marks the process as not ready for the reason `why`, until `set_running` is called.
     pub(crate) fn set_not_ready(&self, why: String) {
         self.state().phase = DaemonPhase::NotReady(why);
     }
@@ -282,7 +282,8 @@ impl Vitals {
         probed: ProbeTargets,
         mut tasks: TaskSupervisorBuilder,
     ) -> TaskSupervisorBuilder {
-        // In a cluster the lease shows that the database can be read and written.
+        // A cluster node needs no storage probes, because a valid lease shows that the database can be read
+        // and written.
         let parts = match probed.local {
             Some(_) => &ProbedComponent::ALL[..],
             None => &[ProbedComponent::Scheduler, ProbedComponent::Knowledge],
@@ -396,8 +397,8 @@ impl Vitals {
         }
     }
 
-    /// Records a probe's result, and returns whether it differs from the previous one. Logging is left to the caller,
-    /// because a blocked log reader would otherwise block health checks on the lock.
+    /// Records a probe's result, and returns whether it differs from the previous one. The caller does the
+    /// logging, because a log write that blocked under the lock would also block health checks.
     fn record_probe(&self, component: ProbedComponent, failure: Option<String>) -> bool {
         let now = self.clock.mono();
         let mut signs = self.state();

@@ -1,7 +1,8 @@
 //! The hold service, through which operators pause, kill or degrade work.
 //!
-//! Agents check the holds in memory, and the store preserves them across restarts. A hold is therefore applied in
-//! memory before it is written, so that none of its work starts after the response. It is lifted in the opposite order.
+//! Agents check the holds in memory, and the store preserves them across restarts. A hold is applied in
+//! memory before it is written, so that no work in its scope starts after the response. It is lifted in the
+//! opposite order.
 //!
 //! A caller that is limited to one tenant affects only that tenant's work, even with the scope `all`, and is never
 //! shown a name that another tenant may have chosen. A developer, who may cancel a job, may also pause one and lift
@@ -157,8 +158,8 @@ impl HoldServiceInner {
         let mut standing = self.holds.list();
         standing.retain(|hold| hold.tenant == caller.tenant && is_alike(&hold.scope));
         let known = standing.iter().find(|hold| hold.scope == *scope);
-        // An operator replaces someone else's hold. Otherwise a developer could lift their own hold, and the operator's
-        // with it.
+        // An operator's hold replaces one that someone else placed. Otherwise a developer who lifted their
+        // own hold would lift the operator's too.
         let stands = known.filter(|known| {
             caller_id(&known.by) == caller_id(&caller.name) || caller.role < CallerRole::Operator
         });
@@ -191,7 +192,8 @@ impl HoldServiceInner {
             version: stored.version,
             value: sync::encode_hold(hold.clone(), stored.kill)?,
         };
-        // If the hold already exists, abort its calls before writing, so that this works even if the disk is full.
+        // If the hold already exists, abort the calls in its scope before writing, so that a kill works even
+        // if the disk is full.
         match stands {
             Some(_) => self.holds.kill(&hold),
             None => self.holds.set(hold.clone()),
@@ -305,7 +307,8 @@ fn is_shown_to(caller: &Caller, tenant: Option<&TenantId>, scope: &WorkScope) ->
             | WorkScope::Triggers
             | WorkScope::Provider(_),
         ) => true,
-        // The name may belong to another tenant. An affected job reports the hold itself.
+        // Hide these scopes, whose names may belong to another tenant. An affected job reports the hold
+        // itself.
         (None, WorkScope::Job(_) | WorkScope::Bundle(_) | WorkScope::Role(_) | WorkScope::Tool(_)) => false,
     }
 }
@@ -396,7 +399,7 @@ impl HoldControl for CallerHolds {
             let holding = async move { Ok((shared.hold(request, &caller).await?, ready(()))) };
             let held = self.service.shared.jobs.run_detached(holding).await;
             if held.is_err() {
-                // Jobs may have paused on the hold before it was rolled back.
+                // Jobs may have paused on the hold before the failure rolled it back.
                 self.service.shared.jobs.resume_held_jobs();
             }
             let placed = held?;

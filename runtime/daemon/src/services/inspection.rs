@@ -39,7 +39,7 @@ pub(crate) struct Inspector {
 }
 
 impl Inspector {
-    /// Prints the warnings.
+    /// Reports each warning to the operator.
     pub(crate) async fn report_warnings(&self) {
         for text in self.warnings().await {
             crate::notices::warning(&text);
@@ -204,7 +204,7 @@ fn split_around_quote(cited: &Citation, bytes: &[u8], from: u64) -> Option<[Stri
     let (before, rest) = bytes.split_at_checked(offset_to_usize(cited.start - from))?;
     let (quote, after) = rest.split_at_checked(offset_to_usize(cited.end.checked_sub(cited.start)?))?;
     let quote = decode(quote, cited.encoding).filter(|quote| *quote == cited.quote)?;
-    // The outer ends may split a character.
+    // The start and the end of `bytes` may fall inside a character.
     let before = (0..4).find_map(|cut| decode(before.get(cut..)?, cited.encoding));
     let after = (0..4).find_map(|cut| decode(&after[..after.len().checked_sub(cut)?], cited.encoding));
     Some([before.unwrap_or_default(), quote, after.unwrap_or_default()])

@@ -84,8 +84,8 @@ mod why;
 /// The end of the error message for a tenant that holds most of a node's slots.
 const SLOTS_RESERVED: &str = "the remaining slots are reserved for other tenants";
 
-/// The prefix of the detail of a job that a single daemon failed to run. The job waits for a person or the daemon's
-/// next start.
+/// The prefix of the pause detail for a job that a single daemon failed to run. The job waits for a person or
+/// the daemon's next start.
 pub(super) const CANNOT_RUN: &str = "the daemon cannot run the job";
 
 /// The pause detail of a job that waits for a node with the resources it needs.
@@ -141,7 +141,7 @@ struct JobServiceInner {
     is_serving: AtomicBool,
     /// The number of times that held jobs have been woken.
     hold_releases: AtomicU64,
-    /// The number of child jobs that this node has assigned to a node.
+    /// The number of child jobs that this node has placed, here or on another node.
     placements: AtomicUsize,
     blob_index: Arc<JobBlobIndex>,
     /// Only a daemon has rollouts.
@@ -198,7 +198,7 @@ impl JobPermit {
         if shared.node.is_leading(job_id) {
             return;
         }
-        // Nobody will answer a paused shadow or raise its budget, so it is cancelled.
+        // Cancel a paused shadow job, because nobody will answer it or raise its budget.
         let is_stuck =
             job_id.is_shadow() && !matches!(end.reason, Some(ReasonCode::Held | ReasonCode::Interrupted));
         if end.status.is_terminal() || is_stuck && shared.node.cancel(job_id).await.is_ok() {
@@ -266,10 +266,10 @@ impl JobService {
 
     /// Starts the claim loop, and returns the number of jobs that earlier daemons left open.
     ///
-    /// A single daemon finds these jobs in its journals and resumes them in about half of its slots, which leaves
-    /// capacity for new jobs. If earlier daemons crashed repeatedly, it resumes the suspects in groups, and leaves the
-    /// job that caused the crashes to a person. A cluster node only searches for held jobs and returns 0, because a
-    /// node's jobs become due when it leaves.
+    /// A single daemon finds these jobs in its journals and resumes them in about half of its slots, which
+    /// leaves capacity for new jobs. If earlier daemons crashed repeatedly, it resumes the suspected jobs in
+    /// groups, and quarantines the one that caused the crashes. A cluster node only searches for held jobs
+    /// and returns 0, because a node's jobs become due when it leaves.
     pub async fn open(&self) -> Result<usize, UserError> {
         let shared = &self.shared;
         let mut count = 0;
@@ -281,7 +281,7 @@ impl JobService {
             self.tasks.spawn(claims::refresh_card(Arc::clone(shared)));
             self.tasks.spawn(claims::stranded::watch(Arc::clone(shared)));
             self.tasks.spawn(claims::record_outages(Arc::clone(shared)));
-            // This node may have started with a higher budget.
+            // This node's configuration may have raised a budget that jobs are waiting for.
             self.resume_held_jobs();
         } else {
             let started = shared.clock.mono();

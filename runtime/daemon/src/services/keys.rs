@@ -1,10 +1,11 @@
 //! Caller authentication by a daemon's API keys, or by local user for the socket.
 //!
-//! Keys are cached in memory, so a request needs no disk access, and every change is durable before it takes effect. A
-//! key that fails against the cache is read from the store once more, because a command may have created it while the
-//! daemon was starting. That lookup is the same whatever is wrong with the key, so a rejection reveals nothing; a
-//! mistyped key fails its checksum earlier. A key's text is neither stored nor logged. In a cluster, such lookups are
-//! [shared and rate-limited](cluster_sync), and a revocation is acknowledged once every node has applied it or lost its lease.
+//! Keys are cached in memory, so a request needs no disk access, and every change is durable before it takes
+//! effect. If the cache rejects a key, it is looked up in the store, because a command may have created it
+//! while the daemon was starting. That lookup is the same for every invalid key, so a rejection reveals
+//! nothing; a mistyped key fails its checksum earlier. A key's text is neither stored nor logged. In a
+//! cluster, such lookups are [shared and rate-limited](cluster_sync), and a revocation is acknowledged once
+//! every node has applied it or lost its lease.
 //!
 //! A key with a corrupt record is invalid. It does not prevent startup, so the other keys keep working.
 
@@ -51,8 +52,8 @@ const KEYS_MAX: usize = 10_000;
 /// Maximum number of keys of one tenant, so that its admin cannot exhaust the overall limit.
 const TENANT_KEYS_MAX: usize = 500;
 
-/// The environment variable that names a file with the first admin's key. Containers receive secrets this way, and
-/// nobody reads their data directory.
+/// The environment variable that names a file with the first admin's key. This suits containers, which
+/// receive secrets as files and whose data directory nobody reads.
 const ADMIN_KEY_FILE_VAR: &str = "ANTHILL_ADMIN_KEY_FILE";
 
 /// Maximum size of that file, in bytes.
@@ -229,7 +230,8 @@ impl Keys {
             return Ok(None);
         }
         let (text, id, record) = self.0.generate(request);
-        // Write the file first: if the process is killed in between, its next start generates another key.
+        // Write the file before storing the key: if the process is killed in between, its next start
+        // generates another key.
         let file = ControlDb::keep_admin_key(data_dir, &text)?;
         self.0.add_key(&id, record, &Caller::owner()).await?;
         Ok(Some(file))
@@ -254,7 +256,7 @@ impl Keys {
     }
 }
 
-/// Whether an earlier caller used an API key that no longer exists.
+/// Whether a previously authenticated `caller` used an API key that no longer exists.
 pub(super) async fn is_revoked(store: &dyn ControlStore, caller: &Caller) -> Result<bool, UserError> {
     let Some(id) = caller.name.strip_prefix(&caller_name("")) else {
         return Ok(false);

@@ -80,7 +80,8 @@ pub async fn migrate(
     drop(SqliteStore::open_read_only(dir)?);
     boot::check_formats(config)?;
     let database = Database::connect(url).await?;
-    // Check first: opening upgrades an older directory, which a rejected migration must not do.
+    // Check before opening the store: that upgrades an older directory, which a rejected migration must not
+    // do.
     next_step(dir, &database).await?;
     let source = SqliteStore::open(dir, Arc::clone(&clock), StoreOptions::default())?;
     let _knowledge = boot::open_knowledge(config)?;
@@ -229,7 +230,8 @@ impl DirectoryMigration<'_> {
         else {
             return Ok(false);
         };
-        // No daemon resumes a CLI command's job automatically, but one pauses it if its process has died.
+        // A daemon never resumes a CLI command's job, but such a job is made due if it is marked as running,
+        // so that a node pauses it.
         if job.submitter.is_some() || job.status == JobStatus::Running {
             migration::make_due(&self.database, &job).await?;
         }

@@ -194,7 +194,8 @@ fn path_variants(directory: &Path) -> BTreeSet<PathBuf> {
     absolute.into_iter().chain(directory.canonicalize()).collect()
 }
 
-/// Whether a directory is directly below the root, like `/data`, which any document may mention.
+/// Whether a directory is directly below the root, like `/data`. Such a path is so common that any document
+/// may mention it.
 fn is_top_level(directory: &Path) -> bool {
     directory.parent() == Some(Path::new("/"))
 }

@@ -1,8 +1,8 @@
 //! Stores the responses to requests with an idempotency key for one day.
 //!
-//! Each tenant has its own capacity, and a new response evicts only that tenant's oldest. To do so, the daemon tracks
-//! the times of a tenant's responses in memory, from the first that it stores until the last has expired. If a tenant
-//! sends no more keys, garbage collection removes its last responses.
+//! Each tenant has its own capacity, and a new response evicts only that tenant's oldest. For this, the
+//! daemon tracks the times of a tenant's responses in memory, from when it first stores one until the last
+//! has expired. If a tenant sends no more keys, garbage collection removes its last responses.
 //!
 //! In a cluster, a node claims a key's row before it runs the request. Each node counts only the responses that it
 //! knows of against the tenant's capacity, and removes a row only if it has not been replaced since.

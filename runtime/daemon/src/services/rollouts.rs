@@ -142,7 +142,8 @@ impl Rollouts {
         }
     }
 
-    /// Resolves a bundle name for a tenant, or for a caller with access to all tenants.
+    /// Returns the rollout subject of a bundle name: the operator's bundle if the tenant may use it or
+    /// `sees_all` is set, and otherwise the tenant's own.
     fn subject(&self, tenant: &TenantId, name: &str, sees_all: bool) -> RolloutSubject {
         let is_listed = self
             .deps
@@ -191,7 +192,7 @@ impl Rollouts {
             };
             if record.end_state(&versions).is_some() || record.is_ready_to_promote() {
                 record = self.reconcile(&subject).await?;
-                // A promotion changes the version in use.
+                // Start over if a promotion has just changed the version in use.
                 if record.active().is_none()
                     && self
                         .deps
@@ -244,8 +245,8 @@ impl Rollouts {
                 .is_some_and(|entry| entry.is_for(tenant))
     }
 
-    /// Promotes a pushed candidate that has passed every stage, and ends a rollout whose bundle's versions have changed
-    /// meanwhile.
+    /// Promotes a pushed candidate that has passed every stage. Ends the rollout if the bundle's versions
+    /// have changed since it started.
     async fn reconcile(&self, subject: &RolloutSubject) -> Result<Arc<RolloutRecord>, UserError> {
         let record = self.record(subject);
         let Some((tenant, course)) = subject.tenant.as_ref().zip(record.active()) else {

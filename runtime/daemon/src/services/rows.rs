@@ -17,7 +17,7 @@ pub(super) async fn all(
     with_prefix(control, space, "").await
 }
 
-/// Returns the rows whose names extend `prefix`, sorted by name.
+/// Returns the rows whose names start with `prefix` and are longer than it, sorted by name.
 pub(super) async fn with_prefix(
     control: &dyn ControlStore,
     space: ControlSpace,
@@ -26,7 +26,8 @@ pub(super) async fn with_prefix(
     in_pages(control, space, prefix, PAGE_ROWS).await
 }
 
-/// Like [`with_prefix`], but with a custom page size, which matters because the last page reads beyond the prefix.
+/// Like [`with_prefix`], but with a custom page size. The last page reads rows beyond the prefix, so small
+/// pages waste less.
 pub(super) async fn in_pages(
     control: &dyn ControlStore,
     space: ControlSpace,

@@ -156,8 +156,8 @@ struct TracedJob {
 }
 
 impl TracedJob {
-    /// Whether to retain the job once everything before `sent_until` is sent, because it may continue soon. An evicted
-    /// job is read again if it resumes.
+    /// Whether to keep tracking the job, because it may continue soon, once everything before `sent_until` is
+    /// sent. An evicted job is read again if it resumes.
     fn is_needed(&self, sent_until: Timestamp) -> bool {
         !self.spans.is_stopped() || self.last_frame_at >= sent_until
     }
@@ -235,8 +235,8 @@ impl TraceExporter {
             if is_quiet {
                 store.wait_for_appends().await;
             } else {
-                // Time out once after a quiet period, so that the cursor is saved. It is not saved again until
-                // something happens.
+                // Time out once when appends stop, so that the cursor is saved. It is not saved again until
+                // the next append.
                 let _ = timeout(CURSOR_SAVE_INTERVAL, store.wait_for_appends()).await;
             }
             sleep(BATCH_DELAY).await;
@@ -417,7 +417,7 @@ impl TraceExporter {
         }
     }
 
-    /// Saves the cursor. If that fails, the next process sends more duplicates.
+    /// Saves the cursor. If that fails, the next process resends more spans.
     async fn save_cursor(&mut self) {
         self.saved_at = self.clock.mono();
         let noting = async {
@@ -441,7 +441,7 @@ fn report_delay(address: &str, why: &str) {
     ));
 }
 
-/// Describes this process. The environment's attributes override the defaults.
+/// Returns the OTLP resource that describes this process. The environment's attributes override the defaults.
 fn resource(options: &ExportOptions) -> Resource {
     let defaults = [
         ("service.name", "anthill"),

@@ -50,7 +50,7 @@ fn render(peers: &[PeerMetrics]) -> String {
             anthill_fleet::metrics::record_peer_round_trip(label.into(), peer.round_trip);
         }
     });
-    // Describing the metrics also registers others at zero, so filter those out.
+    // Describing the metrics also registers unrelated ones at zero, so filter those out.
     let page = recorder.handle().render();
     let families = page.split_inclusive("\n\n");
     families.filter(|family| family.contains("{peer=")).collect()

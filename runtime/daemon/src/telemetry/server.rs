@@ -193,8 +193,8 @@ async fn serve(listener: TcpListener, told: MetricsServerState) {
     }
 }
 
-/// Sends the watchdog heartbeat unless the main loop is stalled. Returns whether it is, and logs a stall when it
-/// starts.
+/// Sends the watchdog heartbeat unless the main loop is stalled, and logs the start of a stall. Returns
+/// whether the loop is stalled.
 fn check_liveness(vitals: &Vitals, manager: &SystemdNotifier, stood_still: bool) -> bool {
     let stall = vitals.stall();
     match &stall {

@@ -33,7 +33,6 @@ impl CsvResumeState {
     }
 }
 
-/// Parses one segment.
 pub(super) fn parse(text: &str, resume: Option<CsvResumeState>, page: &mut PassageWriter) {
     let resume = resume.unwrap_or_else(|| CsvResumeState::new(detect_delimiter(text)));
     let mut start = 0;

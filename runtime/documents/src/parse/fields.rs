@@ -17,7 +17,7 @@ const PROSE_WORDS: usize = 4;
 /// Base64 of at least this length is binary data, such as an image or file. Signed URLs and tokens are shorter.
 const BLOB_CHARS: usize = 4000;
 
-/// The corresponding minimum length for a Base64 fragment that is alone in its chunk.
+/// Like `BLOB_CHARS`, but for a Base64 fragment that is alone in its chunk.
 const BLOB_FRAGMENT_CHARS: usize = 256;
 
 /// A name that is used as a heading is truncated to this length.
@@ -44,7 +44,6 @@ pub(super) struct FieldWriter {
 }
 
 impl FieldWriter {
-    /// Sets the name of the next value.
     pub(super) fn set_name(&mut self, name: SpannedChars) {
         self.name = Some(name);
     }
@@ -63,7 +62,7 @@ impl FieldWriter {
         }
     }
 
-    /// Discards the pending name, for text that uses it as a heading.
+    /// Discards the pending name, once it has been used as a heading.
     pub(super) fn clear_name(&mut self) {
         self.name = None;
     }

@@ -49,8 +49,8 @@ fn first_table_row(rows: &[Vec<String>]) -> usize {
     wide.filter(|_| !is_short_header).unwrap_or(0)
 }
 
-/// Whether the row `groups` labels groups of the columns in `names`: one of its cells spans two names, and the names
-/// differ in kind from the data.
+/// Whether the row `groups` labels groups of the columns in the row `names`: one of its cells spans two
+/// names, and `names` looks like a header row and not like data.
 fn has_groups(groups: &[String], names: &[String], data: &[String]) -> bool {
     let is_value = |cell: &String| is_number(cell) || is_free_text(cell);
     let pairs = || groups.iter().zip(names);
@@ -62,11 +62,12 @@ fn has_groups(groups: &[String], names: &[String], data: &[String]) -> bool {
                 && (above[1].is_empty() || above[0] == above[1])
                 && !below.contains(&String::new())
         });
-    // A title has no cell after its gap, and the header below it is complete.
+    // `groups` is a title instead if the spanning cell is its last, and the header below it is complete.
     let is_title = span.is_some_and(|span| extent(groups) == span + 1)
         && !groups[0].is_empty()
         && pairs().all(|(group, name)| group.is_empty() || !name.is_empty() && group != name);
-    // An ungrouped column has its name in the upper row, while a group leaves gaps in that row.
+    // In a staggered header, an ungrouped column has its name in the upper row, and a grouped column has an
+    // empty cell there.
     let is_staggered = pairs().any(|(group, name)| group.is_empty() && !name.is_empty())
         && pairs().zip(data).any(|((group, name), cell)| {
             !group.is_empty() && (name.is_empty() || name == group) && !cell.is_empty()
@@ -113,7 +114,8 @@ fn is_free_text(cell: &str) -> bool {
     is_address || (cell.ends_with(['.', '\u{3002}']) && is_prose(cell))
 }
 
-/// Whether two cells are numbers of the same kind. Years and dates often label columns of amounts.
+/// Whether `lower` is a number of the same kind as the number `upper`. A date above a number that is not a
+/// date does not count, because years and dates often label columns of amounts.
 fn is_alike(upper: &str, lower: &str) -> bool {
     is_number(lower) && (!is_date(upper) || is_date(lower))
 }

@@ -17,7 +17,7 @@ const TITLE_BYTES_MAX: usize = 200;
 /// Number of characters by which an underline may be shorter than its title, since authors miscount.
 const UNDERLINE_TOLERANCE: usize = 2;
 
-/// Minimum length, in characters, at which a line may count as hard-wrapped, and so as continuing on the next line.
+/// Minimum length in characters of a line that may be hard-wrapped, and so continue on the next line.
 const FULL_LINE_CHARS: usize = 45;
 
 /// A line's start offset and its text, including the line ending.

@@ -44,7 +44,6 @@ pub(crate) struct OpenFences {
     pub(crate) continues: bool,
 }
 
-/// Parses one segment.
 pub(super) fn parse(text: &str, place: SegmentPosition, fences: &OpenFences, page: &mut PassageWriter) {
     page.markdown.ends_in_code_block = fences.continues;
     page.markdown.starts_mid_line = page.starts_mid_line && fences.open.is_none();

@@ -3,7 +3,6 @@
 use super::PassageWriter;
 use super::lines::{LineReader, LineStyle};
 
-/// Parses one segment.
 pub(super) fn parse(text: &str, style: LineStyle, page: &mut PassageWriter) {
     let mut lines = LineReader::new(style);
     lines.push_str(text, 0, page);

@@ -134,7 +134,8 @@ fn indent(line: &str) -> usize {
     white.map(|byte| if byte == b'\t' { 8 } else { 1 }).sum()
 }
 
-/// Returns the number of lines in a block whose marker has the indentation `outer`, if the block ends in these lines.
+/// Returns the number of lines before the first non-blank line that is indented by at most `outer`, or `None`
+/// if there is no such line.
 fn end_of_indented(lines: &[Line<'_>], outer: usize, page: &PassageWriter) -> Option<usize> {
     lines.iter().position(|(start, line)| {
         let is_continued = *start == 0 && page.starts_mid_line;

@@ -177,7 +177,8 @@ impl SettingsReader<'_> {
             ));
             self.parse_value(value, value_at, indent, next);
         } else {
-            // The value belongs to the preceding name, if that has no value yet.
+            // A value without a name belongs to the pending name, if there is one. Otherwise it starts a new
+            // line.
             if self.page.current.has_text() && self.fields.heading().is_none() {
                 self.page.current.push_break((at, at));
             }

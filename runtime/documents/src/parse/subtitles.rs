@@ -8,7 +8,6 @@ use super::PassageWriter;
 /// A passage of at least this size ends with the current cue, even in the middle of a sentence.
 const PASSAGE_BYTES: usize = 1500;
 
-/// Parses one segment.
 pub(super) fn parse(text: &str, page: &mut PassageWriter) {
     let mut start = 0;
     let mut lines = text.split_inclusive('\n').peekable();

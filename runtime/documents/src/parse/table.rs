@@ -132,7 +132,6 @@ impl RowBuilder {
 pub(crate) struct TableStack(Vec<OpenTable>);
 
 impl TableStack {
-    /// Opens a table inside the open ones.
     pub(super) fn open(&mut self) {
         if self.0.len() == NESTED_MAX {
             self.0.remove(0);
@@ -140,7 +139,6 @@ impl TableStack {
         self.0.push(OpenTable::default());
     }
 
-    /// Closes the innermost table.
     pub(super) fn close(&mut self) {
         self.0.pop();
     }

@@ -12,7 +12,8 @@ use crate::parse::header::SAMPLE_ROWS;
 /// The separator for a single-column file. This byte never occurs in UTF-8.
 const NO_SEPARATOR: u8 = 0xff;
 
-/// A row of this size exceeds the limit for a stored row, regardless of its quoting.
+/// Maximum number of bytes of a row to scan. A row this large exceeds the limit for a stored row, regardless
+/// of its quoting.
 const SCANNED_BYTES_MAX: usize = 2 << 20;
 
 #[derive(Clone, Copy)]
@@ -30,7 +31,7 @@ pub(super) fn read(name: &str, whole: &str, request: &TableRequest) -> TableResu
     } else {
         detect_delimiter(whole)
     };
-    // The best separator gives the earliest header with several columns.
+    // Prefer the separator that yields the earliest header with several columns.
     let rank = |separator| {
         let rows = rows(
             text,
@@ -150,8 +151,8 @@ fn check_size(text: &str, dialect: CsvDialect) -> Result<(), UserError> {
     )))
 }
 
-/// Whether `text` starts with exactly these cells. The parser tolerates a stray quotation mark by dropping it or
-/// joining rows, which this detects.
+/// Whether `text` starts with exactly these cells. This detects a stray quotation mark, which the parser
+/// silently drops or treats as joining rows.
 fn matches_source(record: &csv::StringRecord, text: &str) -> bool {
     record
         .iter()

@@ -32,7 +32,7 @@ pub fn apply(root: &Path, base: &FileTree, changes: FileChanges) -> Result<usize
         let untouched = |problem| ApplyPatchError::Untouched(format!("`{path}`{problem}"));
         let current = match root.parent(&path).and_then(|(parent, name)| parent.read(name)) {
             Ok(entry) => Some(entry),
-            // A file or directory that blocks this path is removed by the patch.
+            // The file does not exist, or the patch removes the file or directory that blocks its path.
             Err(error) if error.kind() == io::ErrorKind::NotFound || base.path_conflict(&path).is_some() => {
                 None
             }
@@ -84,7 +84,7 @@ pub fn apply(root: &Path, base: &FileTree, changes: FileChanges) -> Result<usize
     Ok(all)
 }
 
-/// Fails if `path` is a directory with a file that will not be removed, such as an ignored one.
+/// Fails if `path` is a directory that contains a file not in `removed`, such as an ignored one.
 fn check_empty(root: &DirectoryHandle, path: &str, removed: &BTreeSet<Arc<str>>) -> io::Result<()> {
     let Ok(directory) = root.parent(path).and_then(|(parent, name)| parent.child(name)) else {
         return Ok(());

@@ -21,7 +21,6 @@ use super::tree::{TreeEntry, TreeEntryKind, check_file};
 /// Flags for every open. Without `NONBLOCK`, opening a pipe would wait for its other end.
 const OPEN_FLAGS: OFlags = OFlags::NOFOLLOW.union(OFlags::CLOEXEC).union(OFlags::NONBLOCK);
 
-/// An open directory descriptor.
 pub(super) struct DirectoryHandle(pub(super) OwnedFd);
 
 impl DirectoryHandle {

@@ -1,8 +1,8 @@
 //! Selects the parts of the input that are visible through a working copy's overlay: ignored files and empty
 //! directories, which a tree does not contain.
 //!
-//! Everything else is masked, including the files that the copy has, because an agent may delete them and the user may
-//! change them.
+//! Everything else is masked, including the files that the working copy also has, because an agent may delete
+//! them from the copy and the user may change them in the input.
 
 use std::fs::{self, File};
 use std::io;
@@ -246,8 +246,9 @@ impl OverlayMask {
         Ok(true)
     }
 
-    /// Gives the unchanged files of a new copy their modes and times from the input, so that existing build output
-    /// remains valid. Marks changed files as newer than that output.
+    /// If `is_new`, gives the copy's unchanged files their modes and modification times from the input, so
+    /// that existing build output remains valid. Sets the times of changed files to now, so that they are
+    /// newer than that output.
     pub fn set_times(&self, tree: &FileTree, copy: &Path, is_new: bool) {
         let Some(input) = DirectoryHandle::open(&self.input)
             .ok()

@@ -49,7 +49,8 @@ struct DirectoryScanner<'a> {
     is_parallel: bool,
 }
 
-/// Reads the files below `root` that `takes` accepts. Files that are unchanged since `before` are not read again.
+/// Reads the files below `root` that `filter` accepts. Files that are unchanged since `before` are not read
+/// again.
 pub fn scan(
     root: &Path,
     before: &DirectorySnapshot,
@@ -138,7 +139,8 @@ pub(super) fn recover_moved_files(
                     new.zip(before.tree.0.get(*old))
                         .is_some_and(|(new, old)| new.bytes.starts_with(&old.bytes))
                 };
-                // An overlay copies up an input file when it is changed, possibly to an inode that was just freed.
+                // Matching inodes are not enough here: an overlay copies up an input file when it is changed,
+                // and may reuse an inode that was just freed.
                 if let Some(input) = input {
                     return is_renamed
                         && known.length == stamp.length

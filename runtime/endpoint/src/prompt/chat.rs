@@ -57,7 +57,7 @@ fn read_message(prompt: &mut Prompt, mut message: Object) -> ParseResult<()> {
     parts.extend(message.take("refusal")?.map(PromptContent::Text));
     if message.text("role") == "tool" {
         message.remove("role");
-        // This field only repeats the name of the call.
+        // This field only repeats the name of the called tool.
         message.remove("name");
         prompt
             .items

@@ -134,7 +134,8 @@ pub(super) fn write(prompt: &Prompt) -> Object {
     });
     let mut input: Vec<Object> = input.collect();
     let mut instructions = Some(system).filter(|system| !system.is_empty());
-    // The input cannot be empty, and JSON mode looks for the word "JSON" only there.
+    // Keep the instructions in the input if it would otherwise be empty, or in JSON mode, which looks for the
+    // word "JSON" only there.
     let is_json_mode = prompt
         .format
         .as_ref()

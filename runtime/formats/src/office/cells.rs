@@ -1,4 +1,4 @@
-//! Reads the individual cells of an XLSX workbook, for a job over its rows.
+//! Reads the individual cells of an XLSX workbook, for table jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Cursor;

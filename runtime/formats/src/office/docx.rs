@@ -26,7 +26,7 @@ struct DocxReader<'a> {
     numbering: Numbering,
     /// Footnotes and endnotes that were not referenced yet, by element name and id.
     notes: HashMap<(String, String), Element<'a>>,
-    /// For each open field, its code while that is being read.
+    /// For each open field, its field code so far, or `None` once the code is complete.
     fields: Vec<Option<String>>,
     budget: &'a mut ByteBudget,
 }
@@ -181,7 +181,7 @@ impl DocxReader<'_> {
                 merge.is_some_and(|merge| merge.attribute("val").as_deref() != Some("restart"))
             };
             let mut blocks = Vec::new();
-            // A control may enclose the whole cell.
+            // A content control may enclose the whole cell.
             let control = row.all("sdt").find(|control| {
                 control
                     .at(&["sdtContent", "tc"])
@@ -224,7 +224,8 @@ impl DocxReader<'_> {
         }
         match properties.heading_level() {
             _ if text.is_empty() => {}
-            // Contracts often give whole clauses a heading style.
+            // Treat long headings as paragraphs, because legal contracts often give whole clauses a heading
+            // style.
             Some(level) if text.len() < 200 => blocks.push(TextBlock::Heading(level, text)),
             _ => blocks.push(TextBlock::Paragraph(text)),
         }
@@ -314,7 +315,7 @@ fn is_marked_header(row: &Element) -> bool {
             .all(|run| is_on(run.at(&["rPr", "b"])))
 }
 
-/// Returns the state of a check box or a drop-down list, which is not among the runs.
+/// Returns the value of a check box or a drop-down list, which is not stored in the text runs.
 fn form_value(field: &Element) -> Option<String> {
     if let Some(mark) = field.at(&["checkBox"]) {
         return Some(

@@ -94,7 +94,7 @@ fn sequence(element: &Element) -> String {
     line
 }
 
-/// Puts anything but a number or one letter in parentheses.
+/// Parenthesizes the text, unless it is a number or a single letter.
 fn grouped(text: String) -> String {
     let is_enclosed = text
         .strip_prefix('(')

@@ -39,7 +39,8 @@ pub(super) fn general(value: f64) -> String {
     }
 }
 
-/// Applies a number format such as `#,##0.00 "€"` or `0%`. Fractions, exponents and conditions fall back to [`general`].
+/// Applies a number format such as `#,##0.00 "€"` or `0%`. Fractions, exponents and conditions fall back to
+/// `format_general`.
 pub(super) fn formatted(value: f64, code: &str) -> String {
     let sections: Vec<&str> = code.split(';').collect();
     // A section that marks negative numbers by colour alone still needs the sign.
@@ -95,7 +96,8 @@ impl Pattern {
             };
             side.push_str(&literal);
         }
-        // A trailing comma scales by 1,000, which would misstate the value without its column's caption.
+        // Reject a trailing comma: it scales by 1,000, which would misstate a value that is read without its
+        // column's caption.
         (pattern.digits.contains(['0', '#']) && !pattern.digits.ends_with(',')).then_some(pattern)
     }
 

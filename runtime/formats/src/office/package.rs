@@ -91,7 +91,8 @@ impl<'a> Package<'a> {
         Ok(encoding_rs::UTF_8.decode(&bytes).0.into_owned())
     }
 
-    /// Returns the first existing part of this type, or an empty XML element.
+    /// Reads the first existing related part of type `kind`, or returns an empty XML element if there is
+    /// none.
     pub(super) fn related(&mut self, relationships: &Relationships, kind: &str) -> Result<String> {
         match relationships
             .of_type(kind)

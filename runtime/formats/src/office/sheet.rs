@@ -168,7 +168,8 @@ fn is_title(lines: &[SheetLine]) -> bool {
         return true;
     };
     if let [(column, value)] = first.cells {
-        // The header of a table with unnamed row labels.
+        // A single cell is a title, unless it is the header of a two-column table whose row labels have no
+        // heading.
         return !(value.span == 0
             && next.row == first.row + 1
             && next.left() < *column
@@ -182,7 +183,7 @@ fn is_title(lines: &[SheetLine]) -> bool {
         let looks_different = first.has_number() || line.is_bold() && !first.is_bold();
         looks_different
             && line.right() > first.right()
-            // A single wider line is a row with a note beside it.
+            // Require a second wider line, because a single one is just a row with a note beside it.
             && lines[index + 1..].iter().take(LOOKAHEAD).any(|it| it.right() > first.right())
             && line.cells.len() > first.cells.len()
             && !line.has_number()
@@ -190,7 +191,7 @@ fn is_title(lines: &[SheetLine]) -> bool {
     is_label || is_banner || (1..lines.len() - 1).take(LOOKAHEAD).any(is_wider_header)
 }
 
-/// Whether the lines after a gap are something other than more rows under `header`.
+/// Whether the lines after a gap start a new block, instead of continuing the table under `header`.
 fn starts_new_block(header: &SheetLine, previous: &SheetLine, lines: &[SheetLine]) -> bool {
     let titles = lines
         .iter()

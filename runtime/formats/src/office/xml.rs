@@ -100,7 +100,6 @@ pub(super) fn for_each_tag(source: &str, mut visit: impl FnMut(Element) -> Resul
     }
 }
 
-/// Returns the root element.
 pub(super) fn parse(source: &str) -> Result<Element<'_>> {
     let mut root = None;
     for_each_at_depth(source, 0, |element| {

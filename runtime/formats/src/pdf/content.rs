@@ -19,8 +19,8 @@ use crate::limits::{ByteBudget, Result};
 /// Maximum nesting depth of forms.
 const FORM_DEPTH_MAX: usize = 16;
 
-/// The budget in bytes that each run of a stream is charged in addition to its size, so that tiny forms cannot multiply
-/// for free.
+/// The number of bytes charged to the budget for each execution of a stream, in addition to its size, so that
+/// repeating a tiny form is not free.
 const STREAM_COST: usize = 2048;
 
 type Matrix = [f64; 6];
@@ -33,7 +33,7 @@ pub(super) struct PdfPageContent {
     pub(super) unmapped: usize,
     /// In square points.
     pub(super) image_area: f64,
-    /// Whether the page has invisible text, such as OCR adds.
+    /// Whether the page has invisible text, such as an OCR layer.
     pub(super) has_text_layer: bool,
     pub(super) is_incomplete: bool,
 }

@@ -124,7 +124,8 @@ pub(super) fn unpack(stream: &Stream) -> Result<Vec<u8>> {
             _ if bytes.is_empty() => bytes,
             b"FlateDecode" | b"Fl" => {
                 let mut inflated = Vec::new();
-                // Skips zlib's header, and thereby its checksum, which some writers get wrong.
+                // Skip the zlib header and inflate the raw data, which ignores the checksum that some writers
+                // get wrong.
                 let decoder = DeflateDecoder::new(bytes.get(2..).unwrap_or_default());
                 decoder
                     .take(bytes_max as u64 + 1)

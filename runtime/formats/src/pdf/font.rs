@@ -1,7 +1,7 @@
 //! The text and width of each code of a font.
 //!
-//! `pdf-extract` knows the encodings, font programs and standard metrics, but reloads each font on each page. So it runs once per
-//! font, on a page that shows all 256 codes.
+//! `pdf-extract` knows the encodings, font programs and standard metrics, but reloads each font on each page.
+//! It is therefore run only once per font, on a generated page that shows all 256 codes.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap};

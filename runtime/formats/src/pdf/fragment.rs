@@ -76,7 +76,8 @@ impl Fragments {
             let rise = (place.y - last.y) / size;
             let is_raised = rise > 0.2 && place.size < 0.85 * size;
             let was_raised = std::mem::replace(&mut self.is_raised, is_raised);
-            // Wide letter spacing is also used to place the next word.
+            // Discount only narrow letter spacing, because wide spacing is also used to position the next
+            // word.
             let tracking = if tracking > 0.0 && tracking < 0.25 * size {
                 tracking / size
             } else {

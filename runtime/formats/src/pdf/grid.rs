@@ -127,13 +127,14 @@ fn table<'a>(fragments: &'a [Fragment], start: usize, header: Vec<Cell<'a>>) -> 
     let mut gap_max = 0.0_f64;
     // The last row that fits the columns.
     let mut regular = 0;
-    // The table up to its last row of several cells.
+    // The row count, end index and columns of the table as of its last regular row.
     let mut complete = (rows.len(), end, columns.clone());
     while let (Some(above), Some(first)) = (rows.last(), fragments.get(end)) {
         let next = row(&fragments[end..], CELL_LINES_MAX);
         let top = next.iter().map(|cell| cell[0].y).fold(f64::MIN, f64::max);
         let gap = (bottom(above) - top) / first.size;
-        // A single cell may be a label within the table, but only at the table's own spacing.
+        // A row with a single cell may be a label within the table, but only if it follows the table's row
+        // spacing.
         let is_label = next.len() == 1 || above.len() == 1;
         let spacing = if rows.len() == 1 && above.len() > 2 {
             2.2

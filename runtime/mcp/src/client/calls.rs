@@ -1,8 +1,8 @@
 //! Runs one tool call, including the server's requests for input, and cancellation.
 //!
-//! A question from the server ends the call without an effect. The person's answer comes back as an argument whose name
-//! is derived from the question, so it cannot answer a different one. The call then starts over, and the server sends
-//! its state for the question again.
+//! A question from the server ends the call without an effect. The person's answer comes back as an argument
+//! whose name is derived from the question, so it cannot answer a different question. The call then starts
+//! over, and the server asks again, with its state for that question.
 
 use std::collections::BTreeMap;
 

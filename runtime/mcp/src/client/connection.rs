@@ -88,7 +88,7 @@ impl Reporter {
             .into_owned()
     }
 
-    /// Describes a failure, with the last symptom of a stdio server.
+    /// Describes a failure, adding a stdio server's last exit or stray output.
     pub(super) fn failure(&self, what: &str) -> String {
         let symptom = self.symptom.get().map(|symptom| format!("; {symptom}"));
         self.redact(&format!(
@@ -98,8 +98,8 @@ impl Reporter {
         ))
     }
 
-    /// Converts a request's error into an outcome. `otherwise` builds it unless the server is known to have rejected
-    /// the request.
+    /// Converts a request's error into an outcome. If the error is not a known rejection, `otherwise` builds
+    /// the outcome from its description.
     pub(super) fn outcome(
         &self,
         what: &str,

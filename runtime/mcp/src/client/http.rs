@@ -106,7 +106,8 @@ pub(super) fn root_cause(error: &(dyn Error + 'static)) -> String {
         .to_string()
 }
 
-/// Whether a retry may get a token. rmcp exposes the authorization server's error codes only as text.
+/// Whether an authorization error is temporary, so that a retry may get a token. rmcp exposes the
+/// authorization server's error codes only as text.
 fn is_outage(error: &AuthError) -> bool {
     match error {
         AuthError::TokenRefreshFailed(text) | AuthError::ClientCredentialsError(text) => {

@@ -120,7 +120,8 @@ pub(super) fn package(ports: &Ports, server: &McpServer) -> Result<Option<Packag
         return Ok(None);
     };
     let mut expander = Expander::new(ports, server);
-    // Secrets among the server's own arguments need not be set for an installation.
+    // Tolerate unset variables, because an installation does not need the secrets in the server's own
+    // arguments.
     let argv = program
         .argv
         .iter()

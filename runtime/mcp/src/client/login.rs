@@ -120,7 +120,8 @@ impl PendingLogin {
         request
             .client_secret
             .clone_from(&authorizer.settings.client_secret);
-        // The session would register a client too, but not reveal the secret that a refresh needs.
+        // Register the client here. `AuthorizationSession` could do it, but would not reveal the client
+        // secret that a refresh needs.
         if request.client_id.is_none() {
             let scopes: Vec<&str> = request.scopes.iter().map(String::as_str).collect();
             let client = manager

@@ -56,7 +56,7 @@ pub(super) struct Authorizer {
     resource: Url,
     pub(super) settings: McpOAuth,
     ports: Ports,
-    /// Set while there is no login, so that requests to an open server do not read the store.
+    /// Set while there is no login, so that requests to a server that needs none do not read the store.
     is_anonymous: AtomicBool,
     /// The token that was sent last.
     token: Mutex<Option<String>>,
@@ -96,8 +96,8 @@ impl Authorizer {
             return Ok(None);
         }
         match self.token_except(None, None).await {
-            // An open server must work without the store. Any other server responds with 401, and the error is reported
-            // then.
+            // A server that needs no login must work without the store. Any other server responds with 401,
+            // and the error is reported then.
             Err(AuthError::CredentialStoreError(_)) if self.last_token().is_none() => {
                 self.is_anonymous.store(true, Ordering::Relaxed);
                 Ok(None)

@@ -17,8 +17,8 @@ use tokio::time::sleep;
 use super::responses;
 use super::revision::for_revision;
 
-/// The delay before non-message output is searched for responses, because it may be a log of a response that is about
-/// to follow.
+/// The delay before non-message output is searched for responses. The output may only be a log of a response
+/// that is about to follow.
 const SALVAGE_DELAY: Duration = Duration::from_millis(500);
 
 /// Maximum size of the buffered non-message output.

@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-/// Returns the content, followed by the structured content if it differs. For a program, which parses the text, nothing
-/// is appended.
+/// Returns the content, followed by the structured content if it differs. The latter is not appended for a
+/// program, because it parses the text.
 pub(super) fn result_text(result: &Value, is_for_program: bool) -> String {
     let blocks = blocks_of(&result["content"]);
     let text = blocks.join("\n");

@@ -156,8 +156,8 @@ impl McpSession {
         {
             None => Ok(true),
             Some(Some(reads)) => repeat(call, reads).await,
-            // The calls of parallel tasks on one server interleave all the time, so only a call that has waited for
-            // approval is blocked.
+            // The task's calls cannot be repeated. The calls of parallel tasks on one server interleave all
+            // the time, so block only a call that has waited for approval.
             Some(None) => Ok(!was_approved(call).await.map_err(unsent)?),
         }
     }

@@ -123,7 +123,8 @@ fn tiers(fields: &Value) -> BTreeMap<u64, Tier> {
 fn tier(fields: &Value, suffix: &str) -> Tier {
     let rate = |name: &str| Usd::from_dollars(fields[format!("{name}{suffix}")].as_f64()? * 1e6);
     let [input, output, read, write] = RATES.map(rate);
-    // Some entries list only the surcharge for a cache write, or 0 if there is none.
+    // Some entries list only the surcharge for a cache write, or 0 if there is none, so charge at least the
+    // input price.
     let write = write.map(|write| write.max(input.unwrap_or(write)));
     // Output counts include reasoning, which some models price higher.
     [

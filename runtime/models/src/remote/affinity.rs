@@ -16,8 +16,8 @@ use crate::config::ProviderConfig;
 /// evaluate again.
 const PREFIX_BYTES: usize = 4096;
 
-/// Maximum number of requests in flight per placement before further ones spill over to the next, so that a large map
-/// still uses every slot.
+/// Maximum number of requests in flight per placement. Further ones spill over to the next placement, so that
+/// a large `map` node still uses every slot.
 const QUEUE_MAX: usize = 8;
 
 /// The time for which a server is avoided after a failure.

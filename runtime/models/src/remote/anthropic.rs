@@ -182,7 +182,8 @@ impl AnthropicStream {
 
     /// Records token usage. Anthropic's counts are cumulative, and its input count excludes cache reads and writes.
     fn record_usage(&mut self, usage: &Value, tokens_out: Option<u64>) {
-        // The totals cover only the message's own iterations, and exclude compactions.
+        // The reported totals cover only the iterations of type `message`, so add the others, such as
+        // compactions.
         let others = usage["iterations"]
             .as_array()
             .into_iter()

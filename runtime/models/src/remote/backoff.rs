@@ -31,7 +31,8 @@ impl Backoff {
         }
     }
 
-    /// Returns the delay after `attempt` attempts. `asked` is the delay that the provider requested, if any.
+    /// Returns the delay before the next attempt, after `attempt` failed ones. `asked` is the delay that the
+    /// provider requested, if any.
     pub(crate) fn wait(&self, attempt: u32, asked: Option<Duration>) -> Duration {
         match asked {
             Some(asked) => {

@@ -27,7 +27,8 @@ pub(crate) struct BodyContext<'a> {
     pub(super) marker: Option<CacheMarker>,
     pub(super) is_cached: bool,
     pub(super) kind: ProviderKind,
-    /// The number of messages shared in full with other requests, and the number of shared bytes in the next one.
+    /// The prompt prefix that other requests share: the number of whole messages, and the number of bytes of
+    /// the next message.
     pub(super) shared: (usize, usize),
 }
 
@@ -47,7 +48,8 @@ pub(super) fn shared_prefix(request: &ModelRequest) -> (usize, usize) {
     (whole.count(), bytes)
 }
 
-/// The kind of cache marker that a model needs. Models without one cache automatically, at no extra cost.
+/// The kind of cache marker that a model needs. Models that need no marker cache prompts automatically, at no
+/// extra cost.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum CacheMarker {
     /// `cache_control`; without it nothing is cached.
@@ -57,7 +59,8 @@ pub(super) enum CacheMarker {
 }
 
 impl BodyContext<'_> {
-    /// Returns the state of an earlier response, if it should be sent back.
+    /// Returns the provider state of an earlier response, unless it came from another provider or the server
+    /// rejects it.
     pub(crate) fn state<'a>(&self, state: Option<&'a ProviderState>) -> Option<&'a Value> {
         let is_dropped = self.dialect.drops(dialect::THOUGHTS) || self.dialect.drops(dialect::STALE_THOUGHTS);
         provider_state::for_provider(self.request.model.provider(), state).filter(|_| !is_dropped)
@@ -72,8 +75,9 @@ impl BodyContext<'_> {
     /// because providers reject them.
     pub(crate) fn text_parts(&self, kind: &str, position: usize, text: &str) -> Vec<Value> {
         let (messages, bytes) = self.shared;
-        // Only Messages allows a marker on an assistant message. Other protocols mark the last two shared user
-        // messages, because `OpenAI` reads the previous turn's cache entry only at a marker.
+        // Only Anthropic's protocol allows a marker on an assistant message. With other protocols, mark the
+        // last two shared user messages, because `OpenAI` reads the previous turn's cache entry only at a
+        // marker.
         let is_marked_whole =
             self.kind != ProviderKind::Anthropic && position < messages && position + 4 >= messages;
         let shared = match text.len() {

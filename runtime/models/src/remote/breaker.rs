@@ -1,15 +1,16 @@
 //! A circuit breaker that pauses requests during a provider outage and detects recovery.
 //!
-//! The breaker opens when most recent attempts failed with transient errors. It then allows one probe at a time, with
-//! growing delays, and closes after consecutive successes. A rejection counts as a success, because waiting would not
-//! change it. The window counts attempts and not time, so that it also works for a model that is called twice an hour.
+//! The breaker opens when more than half of the last `WINDOW_SIZE` attempts failed with transient errors. It
+//! then allows one probe at a time, with growing delays, and closes after consecutive successes. A rejected
+//! request counts as a success, because waiting would not change the result. The window counts attempts and
+//! not time, so that it also works for a model that is called twice an hour.
 //!
 //! For interactive requests, the breaker does not open until the provider has responded once. A provider that never
 //! responded more likely has a wrong address than an outage, and the user should learn that at once. A daemon's jobs
 //! wait instead, and the first request that exhausts its retries opens the breaker.
 //!
-//! In a fleet, one node probes for all. Another node probes only if the nodes before it fall silent or if it has waited
-//! long enough, because an outage may not affect all nodes alike.
+//! In a fleet, one node probes for all. Another node probes only if the nodes ahead of it in the probe order
+//! stop reporting, or if it has waited long enough, because an outage may not affect all nodes alike.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -41,7 +41,7 @@ pub(crate) struct RawCall {
 /// A streamed fragment of a tool call.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ToolCallFragment<'a> {
-    /// The position of the call in the response.
+    /// The index that the server gave the call within the response.
     pub(crate) index: Option<u64>,
     pub(crate) id: Option<&'a str>,
     /// All or part of the tool name.
@@ -143,7 +143,8 @@ impl PartialToolCall {
         // A name after complete arguments starts the next call, unless the fragment only repeats this one.
         let begins_next = fragment.name.is_some() && self.is_complete() && !self.is_repeated_by(fragment);
         match same_id {
-            // A new ID starts a new call, unless it has no name: some servers generate an ID for each fragment.
+            // A new ID starts a new call, unless the fragment has an index and no name: some servers generate
+            // an ID for each fragment.
             Some(false) => same_index && fragment.index.is_some() && fragment.name.is_none(),
             Some(true) | None => same_index && !begins_next,
         }
@@ -237,8 +238,8 @@ impl PartialToolCall {
 /// tool or is at least valid to send back.
 pub(crate) fn normalize(request: &ModelRequest, calls: Vec<RawCall>) -> Vec<ToolCall> {
     if request.raw.is_some() {
-        // Clients of the model endpoint get the calls unchanged, because the calls are later used to look up their
-        // reasoning.
+        // Clients of the model endpoint get the IDs and names unchanged, because the reasoning that preceded
+        // a call is later looked up by that call.
         let calls = calls.into_iter().map(|call| ToolCall {
             args: anthill_endpoint::references::parse_arguments(&call.args),
             call: call.id,
@@ -281,7 +282,8 @@ fn unique_id(id: &str, taken: &mut BTreeSet<String>, next: &mut usize) -> String
     }
 }
 
-/// Resolves `name` to a tool, either as a whole or by one of its words, because models add text around names.
+/// Resolves `name` to a tool. Models add text around names, so either all of `name` or one of its words may
+/// match.
 ///
 /// An unknown name is reduced to the characters that servers accept, so that the model can be sent the list of
 /// available tools.

@@ -1,7 +1,7 @@
 //! Connection reuse for requests to a provider.
 //!
-//! Some servers offer keep-alive but close the connection after each streamed response. The next request has already
-//! been sent on that connection, so it is lost and charged at its worst-case cost.
+//! Some servers offer keep-alive but close the connection after each streamed response. If the next request
+//! has already been sent on that connection, it is lost and charged at its worst-case cost.
 
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::config::ConfigError;
 /// usually accidental.
 const TLS_PAUSE: Duration = Duration::from_mins(10);
 
-/// Builds a client that keeps at most this many idle connections.
+/// Builds a client, given the maximum number of idle connections that it may keep.
 type ClientFactory = Box<dyn Fn(usize) -> Result<Client, ConfigError> + Send + Sync>;
 
 /// The HTTP clients of one provider.

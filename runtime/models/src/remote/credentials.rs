@@ -51,7 +51,7 @@ impl Credentials {
         }
     }
 
-    /// Discards `key` if `failure` is a rejection of it. Returns whether it was.
+    /// Discards `key` if `failure` shows that the provider rejected it, and returns whether it did.
     pub(crate) async fn discard(self: &Arc<Self>, key: &Arc<Key>, failure: &AttemptFailure) -> bool {
         // AWS rejects an expired token with 403.
         let is_forbidden =

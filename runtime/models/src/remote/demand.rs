@@ -7,7 +7,8 @@
 
 use std::time::Duration;
 
-/// The window over which requests are counted. Queued requests count as if they were sent within it.
+/// The window over which the request rate is measured. Queued requests count as if they had been sent within
+/// the window.
 const RATE_WINDOW: Duration = Duration::from_secs(10);
 
 /// An exponentially decaying count of the requests that this node has sent.

@@ -10,7 +10,8 @@ use super::schema::SchemaForm;
 use crate::config::ProviderKind;
 use crate::estimate;
 
-/// All cache markers.
+/// The name of the optional request part that consists of all cache markers. The constants below name other
+/// optional parts.
 pub(crate) const CACHE: &str = "cache";
 /// The response schema.
 pub(crate) const SCHEMA: &str = "schema";
@@ -28,7 +29,8 @@ pub(crate) const EFFORT: &str = "reasoning_effort";
 /// The request format that a model's server accepts.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct ServerDialect {
-    /// Whether a provider of Chat Completions serves this model through Responses.
+    /// Whether this model is called through the Responses API although its provider is configured for Chat
+    /// Completions.
     pub(crate) uses_responses: bool,
     /// Whether the model was found to be unavailable through Chat Completions.
     pub(crate) lacks_chat: bool,
@@ -42,7 +44,7 @@ pub(crate) struct ServerDialect {
     pub(super) schemas: BTreeMap<Digest, SchemaForm>,
 }
 
-/// Returns the names and JSON pointers of the fields that a role or a job sets.
+/// Returns the name and JSON pointer of each body field that a role or a job can set.
 pub(crate) fn settings(kind: ProviderKind) -> impl Iterator<Item = (&'static str, &'static str)> {
     let effort = match kind {
         ProviderKind::Anthropic => "/output_config/effort",
@@ -88,8 +90,8 @@ impl ServerDialect {
         known.flatten().copied().unwrap_or(SchemaForm::Full)
     }
 
-    /// Removes the fields that the server rejects and adds the names of the others to `optional`. Returns the removed
-    /// settings.
+    /// Removes the fields that the server rejects from `body`, and adds the names of the remaining optional
+    /// fields to `optional`. Returns the names of the removed settings.
     pub(crate) fn prune(
         &self,
         kind: ProviderKind,

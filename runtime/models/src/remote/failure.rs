@@ -42,7 +42,7 @@ pub(crate) struct AttemptFailure {
     pub(crate) error: Option<Box<(Option<u16>, String)>>,
 }
 
-/// The part of a response that has arrived.
+/// How much of a response has arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum ResponseProgress {
     #[default]
@@ -121,8 +121,8 @@ impl AttemptFailure {
 
     /// Sets whether the request is billable, given how much of the response had arrived.
     ///
-    /// Gateways report rejections with status 200, and the Responses API does so after its opening events. Neither is
-    /// billed.
+    /// A rejection is not billed even if it arrives with status 200, as from gateways, or after the opening
+    /// events, as from the Responses API.
     pub(crate) fn with_progress(self, progress: ResponseProgress) -> Self {
         let is_free = self.is_refusal
             && match progress {
@@ -348,7 +348,8 @@ impl ProviderErrorBody {
             .as_str()
             .or_else(|| words.iter().find_map(|name| error[*name].as_str()))
             .map_or_else(|| one_line(&error.to_string()), one_line);
-        // Messages differ between gateways, but the metadata reliably lists a content filter's findings.
+        // Gateways word their messages differently, so detect a content filter by the findings in the
+        // metadata.
         let metadata = &error["metadata"];
         let is_flagged = metadata["flagged_input"].is_string()
             || metadata["reasons"]

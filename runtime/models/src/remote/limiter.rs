@@ -1,11 +1,12 @@
 //! Admission control for a provider's models: applies each model's rate limit and circuit breaker.
 //!
-//! Attempts wait in a queue, and only the head checks the limits, so a newly learned limit applies to all waiters. Send
-//! times are not assigned on arrival, because they would reflect outdated limits.
+//! Attempts wait in a queue, and only its head checks the limits, so a newly learned limit applies to all
+//! waiters. Attempts are not given a send time when they arrive, because the limits may change while they
+//! wait.
 //!
-//! The requests' `RequestScheduler` decide the queue order. The head holds a concurrency slot while it checks the limits,
-//! so that the result is still valid when it sends. It releases the slot if it must wait, so that requests for other
-//! models can use it.
+//! Each request's `RequestScheduler` decides the queue order. The head holds a concurrency slot while it
+//! checks the limits, so that the result is still valid when it sends. It releases the slot if it must wait,
+//! so that requests for other models can use it.
 //!
 //! Reports from other nodes of a fleet are read at each check, so an expired report has no lasting effect.
 
@@ -195,7 +196,8 @@ impl Limiter {
         }
         let _waiting = Arc::clone(&self.waiting);
         let _next = turns.next().await;
-        // If `turns` does not queue requests, several may be next at once.
+        // If `turns` does not queue requests, several can reach this point at once, and the lock serializes
+        // them.
         let _first = self.queue_head.lock().await;
         let (room, (ticket, attempt)) = loop {
             let turn = turns.place().await;
@@ -374,7 +376,7 @@ impl AttemptPermit<'_> {
             .update(|state, now| state.pace.record_limits(now, &self.ticket, limits));
     }
 
-    /// Records a complete response and the tokens that the provider counted.
+    /// Records a complete response, with the token count that the provider reported.
     pub(crate) fn record_success(mut self, tokens: Option<u64>) {
         let attempt = self.take_kind();
         self.limiter.update(|state, now| {
@@ -389,7 +391,8 @@ impl AttemptPermit<'_> {
     pub(crate) fn record_failure(mut self, failure: &AttemptFailure) -> Option<Duration> {
         let attempt = self.take_kind();
         self.limiter.update(|state, now| {
-            // A connection failure has no headers, so stop waiting for them.
+            // A connection failure has no headers, so release the requests that wait for the first response's
+            // limits.
             state.pace.record_limits(now, &self.ticket, [None, None]);
             if failure.is_rate_limited {
                 state

@@ -126,7 +126,8 @@ impl ServerDialect {
     fn apply(&mut self, change: DialectChange) {
         match change {
             DialectChange::UseResponses => (self.uses_responses, self.lacks_chat) = (true, true),
-            // If the name was the problem, lowering the limit was not needed.
+            // If the field's name was the problem, any earlier lowering of the limit was unnecessary, so undo
+            // it.
             DialectChange::RenameLimit => {
                 (self.renames_limit, self.output_tokens_max) = (!self.renames_limit, None);
             }
@@ -247,7 +248,8 @@ fn candidate_changes(
                     .chain([SchemaForm::Omitted]);
                 forms.map(|form| DialectChange::Schema(key, form)).collect()
             }
-            // These protocols define reasoning items, so a rejection concerns this conversation only.
+            // Messages and Responses always support reasoning items, so a rejection concerns this
+            // conversation only.
             (THOUGHTS, _) if sent.kind != ProviderKind::Openai => vec![DialectChange::Drop(STALE_THOUGHTS)],
             _ => match settings(sent.kind).find(|(name, _)| *name == part) {
                 Some((_, pointer)) => vec![DialectChange::DropSetting(digest(&json!([
@@ -298,7 +300,8 @@ fn limit_changes(
     if failure.kind == FailureKind::TooLong {
         let prompt = estimate::prompt_tokens_typical(request);
         let too_much = estimate::prompt_tokens_max(request) + u64::from(sent.limit);
-        // Whether the message contains a size that the prompt alone may fit in.
+        // Whether the error message contains a number that could be a context size large enough for the
+        // prompt alone.
         let may_fit = numbers
             .iter()
             .any(|size| (prompt..too_much).contains(&u64::from(*size)));
@@ -322,12 +325,14 @@ fn limit_changes(
         .copied()
         .filter(|number| (LIMIT_MIN..sent.limit).contains(number))
         .max();
-    // A number below the floor may be a status or the size of the prompt, so larger limits are tried first.
+    // A number below the floor may be an HTTP status or the prompt's size rather than the allowed limit, so
+    // larger limits are tried first.
     let halves = halves
         .filter(|limit| allowed.is_none_or(|allowed| *limit < allowed || allowed < ANSWER_TOKENS_FLOOR));
     let limits: BTreeSet<u32> = allowed.into_iter().chain(halves).collect();
     let mut changes: Vec<DialectChange> = limits.into_iter().rev().map(DialectChange::OutputMax).collect();
-    // Many servers ignore the newer name, which would remove the limit, so it is used only if the name was rejected.
+    // Many servers silently ignore `max_completion_tokens`, which would leave the output unlimited, so rename
+    // the limit only if its name was rejected.
     if sent.kind == ProviderKind::Openai && BAD_NAME_PHRASES.iter().any(|words| complaint.contains(words)) {
         let is_about_size =
             allowed.is_some_and(|allowed| allowed >= ANSWER_TOKENS_FLOOR) || numbers.contains(&sent.limit);

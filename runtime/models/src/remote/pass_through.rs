@@ -62,7 +62,7 @@ pub(super) fn objection(name: &str, config: &ProviderConfig, raw: &RawRequest) -
     ))
 }
 
-/// Returns the cost of the request's features in addition to its tokens, in microdollars.
+/// Returns the charge for the request's features, in microdollars, which is added to the cost of its tokens.
 pub(super) fn surcharge(config: &ProviderConfig, request: &ModelRequest) -> u64 {
     let features = request.raw.iter().flat_map(|raw| &raw.resolved.guarded);
     features
@@ -130,7 +130,7 @@ impl ModelTarget<'_> {
                     .flatten(),
             );
         }
-        // Never drop a setting that the client made. The client gets the provider's error instead.
+        // Never drop a setting that the client chose. If the provider rejects it, the client gets that error.
         for (_, pointer) in dialect::settings(kind) {
             if client.body.has(&pointer[1..].replace('/', ".")) {
                 dialect::remove(&mut body, pointer);

@@ -1,18 +1,18 @@
 //! Provider status shared between the nodes of a fleet that call a model with the same key.
 //!
-//! When one node hits an outage or a limit, the others learn of it within a second and need not hit it themselves. Each
-//! node reports to all others: at once on a change, and every few seconds while it uses a model. A report replaces the
-//! node's previous one and expires by itself. Knowledge facts are not used, because an outage is over before they are
-//! stored, merged and signed.
+//! When one node hits an outage or a limit, the others learn of it within a second and need not hit it
+//! themselves. Each node reports to all others: at once on a change, and every few seconds while it uses a
+//! model. A report replaces the node's previous one and expires by itself. Reports are not sent as knowledge
+//! facts, because an outage would be over before a fact was stored, merged and signed.
 //!
 //! A node may be wrong or malicious. Local observations take precedence, which limits the harm:
 //! - A node can always use an equal share of a rate, whatever the others demand (`demand.rs`).
-//! - A false outage delays it at most once in ten minutes: by ten seconds and one successful probe, or by a minute and
-//!   two probes if its own latest attempt failed too. It notices the end of a real outage at most a minute late
-//!   (`breaker.rs`).
-//! - It follows a reported rate only until the provider reports its limits. If the provider reports none, it follows
-//!   the rate for one minute per hour, and outgrows a rate that was too low within a few more minutes
-//!   (`rate_limit.rs`).
+//! - A falsely reported outage delays a node at most once in ten minutes: by ten seconds and one successful
+//!   probe, or by a minute and two probes if its own latest attempt failed too. The node notices the end of a
+//!   real outage at most a minute late (`breaker.rs`).
+//! - A node follows a rate reported by others only until the provider reports its limits. If the provider
+//!   reports none, the node follows that rate for one minute per hour, and recovers from a rate that was too
+//!   low within a few more minutes (`rate_limit.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -74,7 +74,7 @@ impl PeerReports {
         }
     }
 
-    /// Combines the unexpired reports on the model `about`.
+    /// Combines the unexpired reports on the model whose fingerprint is `about`.
     pub(crate) fn status_of(&self, about: u64, now: Duration) -> PeerModelStatus {
         let fresh = self
             .received

@@ -216,7 +216,8 @@ impl AssembledResponse {
         self.text.is_empty() && self.calls.is_empty() && self.thought_bytes == 0
     }
 
-    /// Attaches a layout that contains reasoning. The reasoning counts as output even if its text is hidden.
+    /// Attaches `layout`, the ordered list of the response's parts with its reasoning blocks, as provider
+    /// state. The reasoning counts as output even if its text is hidden.
     pub(crate) fn with_thoughts(self, layout: Vec<Value>) -> Self {
         Self {
             thought_bytes: self.thought_bytes.max(1),

@@ -59,7 +59,8 @@ fn push_part(part: &Value, parts: &mut Vec<Value>) {
     }
 }
 
-/// Merges a fragment into `part`. The first is copied whole, and later ones contribute only their [`STREAMED_FIELDS`] fields.
+/// Merges a fragment into `part`. The first fragment is copied whole, and later ones contribute only their
+/// [`STREAMED_FIELDS`].
 pub(super) fn merge_fragment(piece: &Value, part: &mut Map<String, Value>) {
     let Value::Object(fields) = piece else { return };
     if part.is_empty() {

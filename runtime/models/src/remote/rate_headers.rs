@@ -1,8 +1,10 @@
-//! Parsing of rate limit headers: the request and token limits, their remainders and their reset times.
+//! Parsing of rate limit headers: the request and token limits, their remaining capacity and their reset
+//! times.
 //!
-//! Both protocols report the same values under different names. A reset time is a number of seconds, a duration such as
-//! `6m0s`, or a timestamp with or without fractional seconds. Invalid values are ignored. Limits are not configured per
-//! model, because such a table would be wrong as soon as an account moves to another tier.
+//! `OpenAI` and Anthropic report the same values under different names. A reset time is a number of seconds,
+//! a duration such as `6m0s`, or a timestamp with or without fractional seconds. Invalid values are ignored.
+//! Limits are not configured per model, because such a table would be wrong as soon as an account moves to
+//! another tier.
 
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -5,10 +5,11 @@
 //! for the first response, whose headers may report a limit. Otherwise, two hundred agents that start together would
 //! discover the limit by being rejected.
 //!
-//! The remainder of a known limit may be used at once. After a 429 or an outage, one request is sent and the rest
-//! follow at the limit's rate, so a reset causes no burst. This suits both steadily refilled limits and fixed
-//! one-minute windows, which the headers do not distinguish. If the provider reports a lower remainder than the local
-//! estimate, it is accepted. A higher one is accepted only up to the tokens that were overestimated.
+//! The remaining capacity of a known limit may be used at once. After a 429 or an outage, one request is sent
+//! and the rest follow at the limit's rate, so a reset causes no burst. This suits both steadily refilled
+//! limits and fixed one-minute windows, which the headers do not distinguish. If the provider reports less
+//! remaining capacity than the local estimate, its value is used. If it reports more, the estimate rises by
+//! at most the number of tokens that were overestimated.
 //!
 //! Limits and rates apply to the whole account, so a node uses only its share if other nodes use the account too. A
 //! rate reported by other nodes is only a starting point, which is replaced as soon as the provider reports a limit or
@@ -36,13 +37,14 @@ const LONG_RESET: Duration = Duration::from_secs(90);
 const BLOCKED_MAX: Duration = Duration::from_mins(2);
 /// Maximum interval between requests at a rate learned from 429 responses.
 const INTERVAL_MAX: Duration = Duration::from_secs(5);
-/// The time that the learned rate takes to double from the rate of the last 429 response.
+/// The time that the learned rate takes to reach twice the rate at which the last 429 response occurred.
 const REJECTION_DOUBLING: Duration = Duration::from_secs(100);
 /// The doubling time of the rate after an outage.
 const RECOVERY_DOUBLING: Duration = Duration::from_secs(5);
 /// The time for which this node follows a rate reported by other nodes.
 const PEER_RATE_DURATION: Duration = Duration::from_mins(1);
-/// The minimum time between two starts of following other nodes' rate, so that a wrong rate does not apply forever.
+/// The minimum time between the starts of two periods of following other nodes' rate, so that a wrong rate
+/// does not apply forever.
 const PEER_RATE_COOLDOWN: Duration = Duration::from_hours(1);
 /// The index of tokens in `[requests, tokens]` arrays.
 const TOKENS: usize = 1;
@@ -70,7 +72,7 @@ pub(crate) struct ModelRateLimiter {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SendTicket {
     at: Duration,
-    /// One request, and its estimated tokens.
+    /// The cost as `[requests, tokens]`: 1, and the estimated token count.
     cost: [f64; 2],
     /// The totals sent at that time, including this request.
     sent: [f64; 2],
@@ -88,11 +90,12 @@ struct LimitBucket {
     at: Duration,
     /// Tokens that were estimated for requests but not used.
     overestimated: f64,
-    /// The time at which the limit resets, if the latest response reported less remaining than its request cost.
+    /// The time at which the limit resets. Set only if the latest response reported too little remaining
+    /// capacity for another request of the same size.
     spent_until: Option<Duration>,
 }
 
-/// A rate for all nodes together, found by trial.
+/// The combined request rate of all nodes, learned from 429 responses.
 struct LearnedRate {
     /// Requests per second at the last 429 response.
     top: f64,
@@ -339,7 +342,7 @@ impl ModelRateLimiter {
     pub(crate) fn resume(&mut self, now: Duration, ticket: &SendTicket) {
         self.release_one(now, ticket);
         if self.learned.is_none() {
-            // Release all waiters within a few seconds, whatever the concurrency limit.
+            // Start high enough to release all waiters within a few seconds, whatever the concurrency limit.
             self.learned = Some(LearnedRate {
                 top: (self.unlimited_rate / 8.0).max(1.0),
                 since: now,
@@ -354,8 +357,8 @@ impl ModelRateLimiter {
     fn release_one(&mut self, at: Duration, ticket: &SendTicket) {
         for (known, cost) in self.known.iter_mut().zip(ticket.cost) {
             let Some(known) = known else { continue };
-            // The remainder of a daily limit may still be used at once, because its refill rate is far too low for
-            // pacing.
+            // The remaining capacity of a daily limit may still be used at once, because its refill rate is
+            // far too low for pacing.
             if known.is_per_minute() {
                 known.left = cost.min(known.capacity);
             }

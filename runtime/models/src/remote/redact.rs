@@ -11,7 +11,7 @@ use reqwest::header::{HeaderName, HeaderValue};
 const NAME: &str = "redacted";
 const MARK: &str = "[redacted]";
 const LOOKALIKE_CHARS_MIN: usize = 12;
-/// A configured value of this length is treated as a secret whatever its name.
+/// A configured value of at least this length is treated as a secret, whatever its name.
 const SECRET_BYTES_MIN: usize = 16;
 const PREFIXES: [&str; 8] = ["sk-", "sk_", "gsk_", "xai-", "AIza", "key-", "pk-", "hf_"];
 

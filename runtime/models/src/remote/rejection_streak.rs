@@ -4,7 +4,8 @@
 //! form, with messages that no list can cover. So if several different requests in a row are rejected with the same
 //! message, the account is assumed to be the cause. Any successful response resets the streak.
 //!
-//! No harmless test request is sent, because it would cost money that no budget has reserved.
+//! The diagnosis is not confirmed with a test request, because that would cost money that no budget has
+//! reserved.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};

@@ -187,7 +187,8 @@ impl EventAssembler for Relay<'_> {
                     } else {
                         StopReason::ToolCalls
                     };
-                    // The state describes the untruncated response.
+                    // The provider state describes the response before it was cut at the stop sequence, so
+                    // discard it.
                     answer.state = None;
                 }
                 complete_calls(&mut answer, raw);

@@ -75,7 +75,8 @@ fn tool(tool: &ToolSpec) -> Value {
     })
 }
 
-/// Appends the input items for a message. Item IDs are omitted, because they would refer to stored items.
+/// Appends the input items for a message. Item IDs are omitted, because the provider would look them up in
+/// its storage.
 fn add_items(wire: &BodyContext<'_>, position: usize, message: &Message, items: &mut Vec<Value>) {
     match message {
         Message::User { text, images } => {

@@ -4,9 +4,9 @@
 //! requests (`retries.rs`). During an outage, the timeout and not the number of attempts determines how long a request
 //! waits.
 //!
-//! That applies only to attempts that cost nothing. One that the provider may bill ends the call with a failed reply,
-//! because the next attempt needs a new budget reservation. Such attempts are never retried more than `retries_max`
-//! times.
+//! Only attempts that cost nothing are retried inside the loop. One that the provider may bill ends the call
+//! with a failed reply, because the next attempt needs a new budget reservation. Billed attempts are never
+//! retried more than `retries_max` times.
 
 use std::borrow::Cow;
 use std::sync::{Arc, PoisonError};
@@ -311,7 +311,8 @@ impl<'a> RequestRetryLoop<'a> {
             return None;
         }
         let has_fallback = self.turns.fallback().is_some();
-        // The table row itself may cause this status, and would then keep the breaker open for all other requests.
+        // For a table row, the row's own content may cause the HTTP 500. Retrying it would then keep the
+        // breaker open for all other requests.
         if self.turns.is_for_row()
             && !has_fallback
             && self.progress.sent > retries_max
@@ -461,7 +462,7 @@ impl<'a> RequestRetryLoop<'a> {
         let truncated = truncated.then(|| ModelWarning::PromptTruncated { model: model.clone() });
         let is_unpriced = self.target.facts.price.is_none();
         let unpriced = is_unpriced.then(|| ModelWarning::Unpriced { model: model.clone() });
-        // llama.cpp reports a truncated response as completed.
+        // llama.cpp reports a truncated response as completed, so compare the token count with the limit.
         let is_at_limit = response.tally.tokens_out == Some(prepared_request.limit.into());
         let is_cut = prepared_request.kind == ProviderKind::Responses
             && response.stop == StopReason::End

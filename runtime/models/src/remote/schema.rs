@@ -5,7 +5,8 @@
 //! No constraint is lost, because the response is later validated against the full schema. A schema with an open object
 //! cannot be converted, which is reported to the caller.
 //!
-//! `OpenAI` rejects `allOf`, and Anthropic rejects `anyOf` next to other keywords, so the parts of both are merged.
+//! `OpenAI` rejects `allOf`, and Anthropic rejects `anyOf` next to other keywords, so the subschemas of both
+//! are merged with their sibling keywords.
 
 use std::cell::Cell;
 
@@ -32,7 +33,7 @@ const FORMATS: [&str; 9] = [
     "ipv6",
     "uuid",
 ];
-/// Anthropic's limits on the optional properties of a schema, and on those with a union type.
+/// Anthropic's limits on the number of optional properties and of union-typed properties in a schema.
 const OPTIONAL_MAX: u32 = 24;
 const UNIONS_MAX: u32 = 16;
 
@@ -47,7 +48,8 @@ pub(crate) enum SchemaForm {
     Omitted,
 }
 
-/// Returns the schema to send and whether it is closed, or `None` if the protocol cannot express it.
+/// Returns the schema to send and whether it is closed (allows no additional properties), or `None` if the
+/// protocol cannot express it.
 pub(crate) fn for_protocol(schema: &Value, kind: ProviderKind, form: SchemaForm) -> Option<(Value, bool)> {
     let narrowing = SchemaCloser {
         root: schema,
@@ -65,7 +67,8 @@ pub(crate) fn for_protocol(schema: &Value, kind: ProviderKind, form: SchemaForm)
     match closed {
         // Strict decoding needs an object at the root.
         Some(closed) if closed.get("anyOf").is_none() => Some((closed, true)),
-        // Gemini writes only the properties that a schema lists, so every open object would be `{}`.
+        // Gemini writes only the properties that a schema lists, so an object that relies on unlisted
+        // properties would come back as `{}`.
         _ => (!has_open_object(schema)).then(|| (schema.clone(), false)),
     }
 }
@@ -205,7 +208,8 @@ impl SchemaCloser<'_> {
         Some(closed)
     }
 
-    /// Adds the keywords of `part` to `base`. Properties and lists of required names or parts are joined; otherwise `part` wins.
+    /// Adds the keywords of `part` to `base`. Properties, `required` lists and lists of subschemas are
+    /// combined. For any other keyword, `part` wins.
     fn merge(&self, base: &mut Map<String, Value>, part: &Value, depth: usize) -> Option<()> {
         for (key, value) in part.as_object().filter(|_| self.may_visit(depth))? {
             match (key.as_str(), base.get_mut(key), value) {

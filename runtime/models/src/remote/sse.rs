@@ -5,9 +5,9 @@
 //! JSON value, or one per line. The format is detected from the first character and never from the content type, which
 //! many gateways get wrong.
 //!
-//! `eventsource-stream`, `sse-stream` and `sseer` are not used, because they buffer without limit, ignore the `error`
-//! field, drop a last event without its blank line, and do not support JSON bodies. This module does not decide whether
-//! a response is complete. The protocol's end marker does.
+//! `eventsource-stream`, `sse-stream` and `sseer` are not used, because they buffer without limit, ignore the
+//! `error` field, drop a last event without its blank line, and do not support JSON bodies. Whether a
+//! response is complete is decided by the protocol's assembler, not here.
 
 use serde::de::IgnoredAny;
 

@@ -56,7 +56,8 @@ impl ModelTarget<'_> {
         let host = url.as_ref().and_then(Url::host_str).unwrap_or_default();
         ServerDialect {
             uses_responses: host == "api.openai.com",
-            // Many compatible servers silently ignore the newer name, which would remove the limit.
+            // Many compatible servers silently ignore `max_completion_tokens`, which would leave the output
+            // unlimited.
             renames_limit: host.ends_with(".openai.azure.com"),
             ..ServerDialect::default()
         }
@@ -170,7 +171,8 @@ impl ModelTarget<'_> {
         let mut system = Cow::Borrowed(request.system.as_str());
         let mut sent = None;
         let mut wants_object = false;
-        // On a server that enforces the schema with a grammar, such as llama.cpp, the model could not call a tool.
+        // A server that enforces the schema with a grammar, such as llama.cpp, would keep the model from
+        // calling tools, so send both only where that is known to work.
         let takes_both = request.hints.schema_with_tools
             || (matches!(self.name, "anthropic" | "openai") && kind != ProviderKind::Openai);
         if let Some(answer) = request
@@ -184,7 +186,8 @@ impl ModelTarget<'_> {
                 wants_object =
                     sent.is_none() && kind == ProviderKind::Openai && answer.schema["type"] == "object";
             }
-            // The prompt lists the fields without `lessons`, so compare only the first line.
+            // The prompt's description of the schema omits the `lessons` field, so compare only its first
+            // line.
             let is_described = || {
                 answer
                     .describe()
@@ -267,7 +270,7 @@ const fn path_of(kind: ProviderKind, api: ModelApi) -> &'static str {
     }
 }
 
-/// Sets anthill's fields in a client's body. Objects are merged.
+/// Sets the fields of `own` in a client's body. Nested objects are merged.
 fn merged(mut client: Object, own: &Value) -> Object {
     for (name, value) in own.as_object().into_iter().flatten() {
         match client.get(name) {

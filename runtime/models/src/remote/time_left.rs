@@ -1,8 +1,8 @@
 //! The timeout of one model call. It runs while the provider works or forces a wait, and pauses while the call is
 //! queued behind others.
 //!
-//! Queue time is excluded because the end of a long queue would otherwise time out, even if the provider responds as
-//! fast as it can.
+//! Queue time is excluded, because calls at the end of a long queue would otherwise time out even if the
+//! provider responds as fast as it can.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -26,8 +26,8 @@ const ANTHROPIC_VERSION: &str = "2023-06-01";
 const RESPONSE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Maximum number of bytes read from an error response.
 const ERROR_BYTES_MAX: usize = 16 * 1024;
-/// The description of a timeout and the settings to suggest. `concurrency_max` is listed because self-hosted servers
-/// queue requests.
+/// A timeout's description, and the settings that its error suggests changing. `concurrency_max` is listed
+/// because self-hosted servers queue requests.
 const NO_FIRST_BYTE: [&str; 2] = ["no first byte", "`first_byte_timeout` and `concurrency_max`"];
 const SILENCE: [&str; 2] = ["silence", "`idle_timeout`"];
 /// The time to wait for the rest of the body after the end marker, so that the connection can be reused.

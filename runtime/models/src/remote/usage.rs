@@ -13,14 +13,15 @@ use serde_json::Value;
 
 use crate::estimate;
 
-/// The factor by which a count may exceed the reserved bound and still be plausible. Providers add their own prompts,
-/// and reasoning may be counted beyond the output limit.
+/// The factor by which a count may exceed the reserved upper bound and still be plausible. Providers add
+/// their own prompts, and reasoning may be counted beyond the output limit.
 const ABOVE_BOUND_MAX: u64 = 16;
 
 /// Tokens that are plausible regardless of the bound.
 const PLAUSIBLE_SLACK_TOKENS: u64 = 65_536;
 
-/// Tokens that are added to the bound if hosted features explain a larger count.
+/// Tokens added to the bound if the provider may count input that the request's size does not show, such as
+/// fetched files or search results.
 const HIDDEN_TOKENS: u64 = 10_000_000;
 
 /// The token counts reported so far for one response.
@@ -111,8 +112,8 @@ impl ReportedUsage {
         }
     }
 
-    /// Returns the usage to charge and its source. `is_silent` means that the response has no text, reasoning or calls,
-    /// so that zero output tokens is plausible.
+    /// Returns the usage to charge and the source of its counts. `is_silent` means that the response has no
+    /// text, reasoning or calls, in which case zero output tokens is plausible.
     pub(crate) fn settle(self, request: &ModelRequest, is_silent: bool) -> (Usage, TokenCountSource) {
         let bound_in = estimate::prompt_tokens_max(request);
         let bound_out = u64::from(request.answer_tokens_max);

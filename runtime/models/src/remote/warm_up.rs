@@ -1,7 +1,7 @@
 //! Prompt cache warm-up: sends the first of several requests with a common prefix ahead of the others.
 //!
-//! A provider creates a cache entry only once a response has started. Rows or subtasks that start together would
-//! otherwise each pay to write it.
+//! A provider creates a cache entry only once a response has started. Without the warm-up, table rows or
+//! subtasks that start together would each pay to write that entry.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -29,8 +29,8 @@ const PREFIXES_MAX: usize = 1024;
 pub(super) struct WarmUps(Mutex<BTreeMap<Digest, (Duration, watch::Receiver<bool>)>>);
 
 impl WarmUps {
-    /// Waits until a request may be sent, and returns the sink to send it with. The first request's sink releases the
-    /// others on its first delta or when dropped.
+    /// Waits until a request may be sent, and returns the delta sink to use for it. The sink of the first
+    /// request with a prefix releases the waiting requests on its first delta or when dropped.
     pub(super) async fn wait(&self, request: &ModelRequest, now: Duration, deltas: DeltaSink) -> DeltaSink {
         let Some(prefix) = prefix_hash(request) else {
             return deltas;

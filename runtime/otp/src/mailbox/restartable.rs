@@ -6,8 +6,8 @@ use super::{Mailbox, MailboxError};
 
 /// A shared reference to the mailbox of an actor's current incarnation, so that holders need not track restarts.
 ///
-/// A name registry is not used, because it would be queried on every call and could return an actor of another node in
-/// the same process.
+/// A name registry is not used instead, because it would have to be queried on every call and could return an
+/// actor of another node in the same process.
 #[derive(Debug)]
 pub struct RestartableMailbox<M> {
     current: Arc<Mutex<Option<Mailbox<M>>>>,

@@ -37,7 +37,7 @@ impl<P: Clone> SupervisorMachine<P> {
         });
     }
 
-    /// Releases the slot of a finished start, successful or not, and starts queued children.
+    /// Frees the concurrency slot of a finished start, successful or not, and starts queued children.
     pub(super) fn finish_start(&mut self) {
         self.starting -= 1;
         while self.starting < self.spec.starts_max.max(1)
@@ -228,7 +228,8 @@ impl<P: Clone> SupervisorMachine<P> {
 
     /// Stops a child's group, waits for `delay`, and starts the group again.
     pub(super) fn restart_group(&mut self, slot: ChildSlot, delay: Duration) {
-        // A pending retry or paused restart covers only this child or later ones, so this sequence supersedes it.
+        // Any pending retry or delayed restart covers only this child or later ones, so the new sequence
+        // supersedes it.
         self.retry = None;
         let mut sequence = Sequence::new(SequenceGoal::GroupRestart, VecDeque::new());
         sequence.delay = delay;
@@ -265,7 +266,8 @@ impl<P: Clone> SupervisorMachine<P> {
         matches!(&self.phase, SupervisorPhase::Sequence(sequence) if sequence.stops.contains(&slot))
     }
 
-    /// Whether exits and retries must wait, because a sequence is active and not merely waiting for its delay.
+    /// Whether exits and retries must be deferred, because a sequence is in progress and is not waiting out
+    /// its backoff delay.
     pub(super) fn is_busy(&self) -> bool {
         matches!(&self.phase, SupervisorPhase::Sequence(sequence) if sequence.pause.is_none())
     }
@@ -444,7 +446,8 @@ impl<P: Clone> SupervisorMachine<P> {
     fn retry_group(&mut self, slot: ChildSlot, error: String) {
         let waits = |member: &ChildSlot| self.down_reason(*member) == Some(DownReason::AwaitingStart);
         if let Some(first) = self.group_of(slot).into_iter().find(waits) {
-            // The child itself may have been terminated meanwhile, but the later children must still be started.
+            // The child that failed may have been terminated meanwhile, but the later children must still be
+            // started.
             let culprit = if self.children.contains_key(&slot) {
                 slot
             } else {

@@ -91,10 +91,10 @@ pub(super) enum StopStage {
     Killed,
 }
 
-/// The fate of a child once it has stopped.
+/// What happens to a child once it has stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum PostStopAction {
-    /// It waits for the sequence that stopped it.
+    /// It stays down until the sequence that stopped it starts it again.
     Wait,
     StayDown,
     /// It never finished starting, and is removed.

@@ -55,9 +55,9 @@ pub(super) enum LinkedTaskEvent {
 
 /// A queue of events from linked tasks to the state machine.
 ///
-/// They bypass ractor's queue, which carries only the wake-up, because a supervisor also needs them in `pre_start` and
-/// `post_stop`, when ractor does not poll that queue. The length is limited by the number of linked tasks, and thus by
-/// `children_max`.
+/// The events bypass ractor's queue, which carries only a wake-up, because a supervisor also needs them in
+/// `pre_start` and `post_stop`, when ractor does not poll that queue. The length is limited by the number of
+/// linked tasks, and thus by `children_max`.
 #[derive(Debug)]
 pub(super) struct SupervisorInbox {
     events: Mutex<VecDeque<LinkedTaskEvent>>,

@@ -30,7 +30,7 @@ struct ChildRun {
     id: ChildId,
     /// Set once the start has completed.
     cell: Option<ActorCell>,
-    /// Cancels a start in progress when it is dropped or used.
+    /// Sending on this channel, or dropping it, cancels a start in progress.
     cancel: Option<oneshot::Sender<()>>,
     /// The exit that ractor reported.
     exit: Option<Exit>,
@@ -44,7 +44,8 @@ enum TerminationStatus {
     Alive,
     /// A kill was requested. If the child still finishes starting, it is killed again.
     KillRequested,
-    /// Its task has finished, but ractor has not reported the exit. That event must be queued before the next wake-up.
+    /// Its task has finished, but ractor has not reported the exit yet. ractor's report should arrive before
+    /// the next wake-up.
     AwaitingReason,
 }
 
@@ -64,7 +65,8 @@ pub(super) struct SupervisorShell {
     timers: HashMap<TimerId, LinkedTask>,
     callers: HashMap<CallerId, RpcReplyPort<Result<(), CommandError>>>,
     last_caller: u64,
-    /// Exits during init, when ractor cannot report their reason yet.
+    /// Exits that occurred during init. They are handled later, because ractor cannot report their reasons
+    /// until init ends.
     init_exits: Vec<LinkedTaskEvent>,
     outcome: Option<SupervisorOutcome>,
 }

@@ -22,7 +22,7 @@ pub(super) const PAGE_ROWS: u32 = 1000;
 /// The columns that [`stored_entry`] reads.
 const COLUMNS: &str = "number, at, tenant, principal, command, object, outcome, hash, link";
 
-/// The state of the audit log, read in one statement.
+/// The state of the audit log, as read by one statement.
 pub(super) struct AuditLogSnapshot {
     pub(super) revision: i64,
     /// The highest number among the stored entries.
@@ -150,8 +150,8 @@ impl PgControl {
         }
     }
 
-    /// Removes the entries that precede the first one at or after `before`, and the verification findings that are
-    /// older than `before`.
+    /// Removes the oldest entries, up to the first one written at or after `before`. Also removes
+    /// verification findings that are older than `before`.
     pub(super) async fn expire(&self, before: Timestamp) -> Result<(), StoreError> {
         let sql =
             "SELECT coalesce(min(number) FILTER (WHERE at >= $1) - 1, max(number), 0) FROM anthill.audit";

@@ -9,7 +9,8 @@ use super::audit_log::PAGE_ROWS;
 use super::{LogChange, PgControl};
 use crate::columns::column;
 
-/// The spaces that describe one daemon's process, or that only a cluster has.
+/// The control spaces that are not imported, because they describe one daemon's process or exist only in a
+/// cluster.
 const NOT_IMPORTED: [ControlSpace; 5] = [
     ControlSpace::Probes,
     ControlSpace::Starts,

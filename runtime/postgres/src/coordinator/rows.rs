@@ -17,7 +17,7 @@ pub(super) fn bytes(node_id: NodeId) -> Vec<u8> {
     node_id.as_bytes().to_vec()
 }
 
-/// Returns resources as JSON strings, which contain neither NUL nor a line break.
+/// Encodes each resource as a JSON string, so that it contains neither NUL nor a line break.
 pub(super) fn resources(resources: &Resources) -> Vec<String> {
     let quoted = |name: &String| serde_json::Value::from(name.as_str()).to_string();
     resources.iter().map(quoted).collect()
@@ -58,7 +58,7 @@ pub(super) fn assignment(row: &Row) -> Result<Assignment, StoreError> {
     })
 }
 
-/// Reads the rows of a poll, which are in ascending order of their numbers.
+/// Decodes the rows of a poll, which are sorted by their `numbers` column.
 pub(super) fn poll_result(rows: &[Row]) -> Result<ClusterPollResult, StoreError> {
     let mut polled = ClusterPollResult::default();
     for row in rows {
@@ -80,7 +80,8 @@ pub(super) fn poll_result(rows: &[Row]) -> Result<ClusterPollResult, StoreError>
                 let space = ControlSpace::ALL
                     .into_iter()
                     .find(|space| space.as_str().as_bytes() == key);
-                // A newer anthill version may watch more spaces, and waits for this node to confirm their versions too.
+                // A newer anthill version may watch spaces that this node does not know, and waits for it to
+                // confirm their versions too, so record them under `Settings`.
                 polled
                     .versions
                     .insert(space.unwrap_or(ControlSpace::Settings), version);

@@ -64,8 +64,8 @@ impl Audit<'_> {
         Ok(())
     }
 
-    /// Returns the head at a job's last projected frame. Its epoch is the maximum, so that a takeover during the walk
-    /// cannot exceed it.
+    /// Returns the head at a job's last projected frame. Its epoch is set to the maximum, so that frames
+    /// written after a takeover during the walk are still accepted.
     async fn projected_head(&self, job_id: JobId) -> Result<Option<JournalHead>, StoreError> {
         let sql = "SELECT $2, seq, head FROM anthill.journals WHERE job_id = $1";
         let rows = self.db.query(sql, &[&key(&job_id), &i64::MAX]).await?;
@@ -109,7 +109,7 @@ impl Audit<'_> {
         self.report.frames += 1;
         self.report.events += frame.events.len() as u64;
         for last in frame.events.iter().flat_map(JobEvent::chains) {
-            // A link counts as verified only together with all its predecessors.
+            // A link of a blob chain counts as verified only once all its predecessors have been read too.
             let mut read = Vec::new();
             let mut link = Some(*last);
             while let Some(digest) = link.filter(|digest| !self.verified.contains(digest)) {

@@ -1,8 +1,8 @@
 //! Appends the frames of several jobs in one statement.
 //!
-//! The statement is safe to retry, because a job's frames are written only directly after their predecessor. So after a
-//! commit with an unknown result the same statement is sent again. If it then rejects a job, the stored hash shows
-//! whether the first attempt wrote the frames.
+//! The statement is safe to retry, because a job's frames are written only if their predecessor is the
+//! journal's last frame. After a commit with an unknown result, the same statement is sent again. If it then
+//! rejects a job, the stored hash shows whether the first attempt wrote the frames.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,8 +39,8 @@ impl PreparedFrame {
         ROW_BYTES + self.body.len() + blobs.sum::<usize>()
     }
 
-    /// Returns the bytes that count toward the job's size. The blobs of a first frame are the bundle, which many jobs
-    /// share, so they count only if the frame includes a workspace.
+    /// Returns the bytes that count toward the job's size. The blobs of a first frame are the bundle's files,
+    /// which many jobs share, so they count only if the frame also includes a workspace.
     fn size(&self) -> usize {
         match self.header.seq {
             1 if !self.events.iter().any(JobEvent::brings_workspace) => ROW_BYTES + self.body.len(),
@@ -157,7 +157,7 @@ pub(super) async fn append(
     Ok(absent)
 }
 
-/// Returns whether a journal contains the last frame of this head, and therefore all frames before it.
+/// Returns whether a journal contains the frame that `head` points to, and therefore all frames before it.
 pub(super) async fn is_stored(db: &Database, job_id: JobId, head: JournalHead) -> Result<bool, StoreError> {
     let sql = "SELECT 1 FROM anthill.frames WHERE job_id = $1 AND seq = $2 AND hash = $3";
     let rows = db

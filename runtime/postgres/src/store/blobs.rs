@@ -52,8 +52,8 @@ pub(super) async fn read(db: &Database, digest: Digest) -> Result<Blob, StoreErr
     compute(bytes, move || decode_blob(digest, body, packing, bytes)).await
 }
 
-/// Deletes the released blobs that no job references. The spending of removed jobs since `month` is retained as one sum
-/// per tenant and hour.
+/// Deletes the blobs of removed jobs that no other job references. The spending of removed jobs since `month`
+/// is retained as one sum per tenant and hour.
 pub(super) async fn sweep(db: &Database, month: Timestamp) -> Result<ReclaimedStorage, StoreError> {
     let sql = "WITH gone AS (
                    DELETE FROM anthill.spending s
@@ -78,7 +78,7 @@ pub(super) async fn sweep(db: &Database, month: Timestamp) -> Result<ReclaimedSt
 
 /// Returns what a sweep would free after the removal of these jobs.
 pub(super) async fn would_free(db: &Database, jobs: &[JobId]) -> Result<ReclaimedStorage, StoreError> {
-    // Links reference their predecessors, so both sets follow the chains.
+    // Each link of a blob chain references its predecessor, so the query follows the chains recursively.
     let sql = "WITH RECURSIVE going AS (SELECT DISTINCT unnest($1) AS job_id), candidates AS (
                    SELECT digest FROM anthill.released WHERE digest IS NOT NULL
                    UNION SELECT digest FROM anthill.blob_references JOIN going USING (job_id)

@@ -64,7 +64,8 @@ pub(super) async fn rows(
     .await
 }
 
-/// Checks the result of [`rows`], and adds each frame to `frames` until one is invalid.
+/// Verifies and decodes the result of `fetch_rows`, appending to `frames` and stopping at the first invalid
+/// frame.
 pub(super) fn decode(
     job_id: JobId,
     from: u64,

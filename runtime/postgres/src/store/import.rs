@@ -14,7 +14,7 @@ use super::rows::costs_array;
 use super::{PgStore, heads};
 use crate::columns::{bigint, key};
 
-/// The author of imported frames, whose traces no node exports.
+/// The author id of imported frames. It matches no node, so no node exports their traces.
 const NO_AUTHOR: i64 = 0;
 
 impl PgStore {

@@ -1,8 +1,9 @@
 //! The projector: folds new frames into the read models.
 //!
 //! It projects this process's appends after a second, and any job immediately when a reader finds it in
-//! `anthill.unprojected`. So a read sees every acknowledged frame, even from a node that has died. Projectors of
-//! several nodes may work on the same job, because the database accepts only changes that move its cursor forward.
+//! `anthill.unprojected`. A read therefore sees every acknowledged frame, even from a node that has died.
+//! Projectors of several nodes may work on the same job, because the database accepts only changes that move
+//! the job's cursor forward.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem::take;
@@ -36,8 +37,8 @@ const STATEMENT_BYTES: usize = 4 * 1024 * 1024;
 /// Number of journals that are read concurrently.
 const READS_MAX: usize = 2;
 
-/// Limits of the fold cache: the idle time of a fold, and the total weight. A fold weighs its task count plus
-/// [`JOB_WEIGHT`].
+/// Limits of the cache of `JobFold`s: the time that one may stay idle, and their total weight. The weight of
+/// a fold is its task count plus [`JOB_WEIGHT`].
 const IDLE_MAX: Duration = Duration::from_mins(2);
 const WEIGHT_MAX: usize = 200_000;
 const JOB_WEIGHT: usize = 16;
@@ -115,7 +116,8 @@ impl Projector {
             let (unfinished, misfits) = outcome.inspect_err(|_| self.backlog.add_again(&chunk))?;
             jobs.extend(unfinished.into_iter().filter(|job_id| !misfits.contains(job_id)));
             for job_id in misfits {
-                // The database has lost a projection or frames since the fold was made.
+                // The database has lost a projection or frames since this fold was built, so discard the
+                // fold.
                 self.folds.remove(&job_id);
                 if refolded.insert(job_id) {
                     jobs.push(job_id);
@@ -214,8 +216,8 @@ impl Projector {
         Ok(steps)
     }
 
-    /// Evicts idle folds and folds beyond the weight limit, at most once a second. The first one is retained at any
-    /// size.
+    /// Evicts idle folds, and all further folds once the weight limit is reached. A single fold may exceed
+    /// the limit. Runs at most once a second.
     fn trim(&mut self) {
         let now = self.clock.mono();
         if now.saturating_sub(self.trimmed_at) < Duration::from_secs(1) {

@@ -79,7 +79,7 @@ impl PgStore {
             .into_iter()
             .zip(single_row(&rows).get::<_, Vec<i64>>(2))
             .collect();
-        // A projection is not synced, so a crash of the database can undo it before it is read.
+        // A projection is committed without a disk sync, so a database crash can undo it before it is read.
         let [ids, seqs] = [1, 2].map(|number| parameters.len() + number);
         let confirmed = format!(
             "SELECT CASE WHEN NOT EXISTS (

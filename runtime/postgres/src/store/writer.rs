@@ -27,7 +27,7 @@ use crate::Database;
 const QUEUE_MAX: usize = 4096;
 const QUEUE_BYTES_MAX: u32 = 64 * 1024 * 1024;
 
-/// Number and bytes of appends after which a group is full.
+/// Maximum number of appends in one commit group, and the total size at which a group is full.
 const GROUP_MAX: usize = 1024;
 const GROUP_BYTES_MAX: usize = 8 * 1024 * 1024;
 
@@ -147,7 +147,8 @@ impl PgWriter {
         }
     }
 
-    /// Builds a group from the front of the queue, until the group is full or an append must wait for its outcome.
+    /// Builds a group from the front of the queue, until the group is full or the next entry must wait for
+    /// the group to commit.
     async fn gather(&self, waiting: &mut VecDeque<QueuedAppend>) -> CommitGroup {
         let mut group = CommitGroup::default();
         while let Some(QueuedAppend { frame, reply }) = waiting.pop_front_if(|next| group.accepts(next)) {
@@ -173,8 +174,8 @@ impl PgWriter {
         group
     }
 
-    /// Returns the head that a frame follows. A frame is rejected only against the database's head, never the cached
-    /// one.
+    /// Checks that a frame may follow its journal's head, and returns that head. If the cached head does not
+    /// admit the frame, the head is reread from the database before the frame is rejected.
     async fn admit(&self, header: &FrameHeader) -> Result<JournalHead, StoreError> {
         let FrameHeader {
             job_id, seq, epoch, ..
@@ -296,8 +297,9 @@ impl PgWriter {
 }
 
 impl CommitGroup {
-    /// Returns whether the next entry can be handled before this group is committed. A frame that may be rejected on
-    /// its own starts a new run, so that the frames before it are still written.
+    /// Returns whether the next entry can be handled before this group is committed. A frame that the
+    /// database might reject waits for the next group if its job already has frames in this one, so that
+    /// those are still written.
     fn accepts(&self, next: &QueuedAppend) -> bool {
         let Some(PreparedFrame { header, needed, .. }) = &next.frame else {
             return self.runs.is_empty();

@@ -41,7 +41,8 @@ impl Verifier {
             && chain.iter().all(is_unconstrained)
     }
 
-    /// Whether a certificate is itself in `sslrootcert`, or has version 1 and is signed by a CA in it.
+    /// Whether a certificate is itself in `sslrootcert`, or is an X.509 version 1 certificate signed by a CA
+    /// in that file.
     fn is_directly_trusted(&self, der: &CertificateDer<'_>, own: &X509Certificate<'_>) -> bool {
         let has_signed = |root: X509Certificate<'_>| {
             (root.is_ca() || root.version() == X509Version::V1)

@@ -18,7 +18,8 @@ enum ParameterHandling {
     Own,
     /// Accepted, but has no effect.
     Ignored,
-    /// Accepted only with one of these values, which match what a node does anyway.
+    /// Accepted only with one of these values, which describe what a node does anyway. An empty list rejects
+    /// the parameter.
     Only(&'static [&'static str]),
 }
 

@@ -13,7 +13,8 @@ use hyper::{Request, Response};
 use tokio::sync::SetOnce;
 use tokio::time::timeout;
 
-/// The time that a request waits for the agent, which connects just after the program has started.
+/// The time that a request waits for the agent, which attaches to the endpoint just after the program has
+/// started.
 const CONNECT_WAIT: Duration = Duration::from_secs(5);
 
 /// Forwards a program's model requests to its agent.

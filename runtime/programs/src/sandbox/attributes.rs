@@ -40,7 +40,7 @@ enum FileArgument {
 enum AttributeChange {
     Mode,
     Owner,
-    /// Holds the nanoseconds per unit of the sub-second field, if the call has one.
+    /// The timestamps, with the nanoseconds per unit of the call's sub-second field if it has one.
     Times(Option<i64>),
 }
 

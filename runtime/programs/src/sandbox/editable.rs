@@ -1,15 +1,16 @@
 //! Discovery of the sources of editable installs (`pip install -e`), which are outside the Python environment.
 //!
-//! The environment lists them in `.pth` files and finder modules. Only modules and packages are made readable, never a
-//! project's other files, such as `.env` and `.git`. The search runs at every start, because these are the files that
-//! people edit.
+//! The environment lists them in `.pth` files and finder modules. Only modules and packages are made
+//! readable, never a project's other files, such as `.env` and `.git`. The search runs at every program
+//! start, because these sources change as people edit them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::runtimes::{entries, is_private, is_regular, name, read_text};
 
-/// The names that mark a bundle or a checkout. An environment inside one may have been shipped with it.
+/// File names that identify a directory as a bundle or a checkout. A Python environment inside one may have
+/// been shipped with it, and so is untrusted.
 const ORIGINS: [&str; 3] = ["bundle.toml", "roles", ".git"];
 
 /// Maximum nesting of namespace packages, which have no `__init__.py`.
@@ -25,7 +26,7 @@ pub(super) struct EditableSources {
     pub(super) read: Vec<PathBuf>,
     /// The directories that Python searches for modules.
     pub(super) listed: Vec<PathBuf>,
-    /// The directories that would have the same effect in `PYTHONPATH`.
+    /// The directories that, if put in `PYTHONPATH`, would make the same modules importable.
     pub(super) roots: Vec<PathBuf>,
     steps: usize,
 }

@@ -16,7 +16,7 @@ use super::view::init;
 pub fn launch_if_requested(arguments: impl IntoIterator<Item = OsString>) -> Option<ExitCode> {
     let mut arguments = arguments.into_iter().skip(1);
     if arguments.next().is_none_or(|first| first != FLAG) {
-        // This link still works after an upgrade has replaced the file.
+        // `/proc/self/exe` still works after an upgrade has replaced the executable.
         EXECUTABLE.get_or_init(|| "/proc/self/exe".into());
         return None;
     }

@@ -97,7 +97,8 @@ const UNSUPPORTED: [libc::c_long; 9] = [
     469,
 ];
 
-/// Filtered calls that are allowed in a [view](super::view), whose namespaces contain their effects.
+/// System calls that are otherwise filtered but are allowed in a [view](super::view), whose namespaces
+/// confine their effects.
 const LOCAL_TO_VIEW: [libc::c_long; 7] = [
     libc::SYS_memfd_create,
     libc::SYS_mq_open,
@@ -126,8 +127,8 @@ const CHANGE_PROCESS: [libc::c_long; 5] = [
     libc::SYS_sched_setscheduler,
 ];
 
-/// System calls that change a priority, each with the first argument that makes the second one a user ID instead of a
-/// process ID. User 0 means all processes of the calling user.
+/// System calls that change a priority, each with the value of the first argument that selects a user instead
+/// of a process. With that value, a target of 0 means all processes of the calling user.
 const CHANGE_PRIORITY: [(libc::c_long, u64); 2] = [(libc::SYS_setpriority, 2), (libc::SYS_ioprio_set, 3)];
 
 /// `clone` flags that create namespaces, in which a program would gain privileges.
@@ -169,7 +170,7 @@ impl SyscallFilter {
         let mut unknown: Rules = UNKNOWN.into_iter().map(always).collect();
         if (ABI::V1..TRUNCATE_ABI).contains(&landlock) {
             denied.extend(truncation_rules().map_err(io::Error::other)?);
-            // Its flags are in memory, which a filter cannot inspect.
+            // The flags of `openat2` are in memory, which a filter cannot inspect.
             unknown.extend([always(libc::SYS_openat2)]);
         }
         let mut filters = vec![(unknown, libc::ENOSYS), (denied, libc::EPERM)];
@@ -205,7 +206,7 @@ impl SyscallFilter {
         Self::failing(vec![(unknown, libc::ENOSYS), (denied, libc::EPERM)])
     }
 
-    /// Compiles filters that fail the calls matching each rule set with its error number.
+    /// Compiles one filter per rule set. Each makes the matching calls fail with the set's error number.
     fn failing(filters: Vec<(Rules, i32)>) -> io::Result<Self> {
         let compiled = filters.into_iter().map(|(rules, errno)| compile(rules, errno));
         compiled.collect::<io::Result<_>>().map(Self)
@@ -227,7 +228,8 @@ impl SyscallFilter {
 /// kernel does not support listeners, or if a container runtime has installed its own.
 pub(super) fn intercept(calls: impl Iterator<Item = libc::c_long>) -> io::Result<Option<OwnedFd>> {
     let mut rules: Rules = calls.map(always).collect();
-    // Deny new listeners: once this one is closed, a program's own could allow the calls.
+    // Deny new listeners, because once this one is closed, a listener that the program installed could allow
+    // the intercepted calls.
     let flag = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER;
     let listening = condition(1, SeccompCmpOp::MaskedEq(flag), flag).and_then(|one| rule_of(vec![one]));
     rules.insert(libc::SYS_seccomp, vec![listening.map_err(io::Error::other)?]);
@@ -247,7 +249,8 @@ pub(super) fn intercept(calls: impl Iterator<Item = libc::c_long>) -> io::Result
         })
         .collect();
     rustix::thread::set_no_new_privs(true)?;
-    // Before Linux 5.19, a signal can interrupt a call that is being performed.
+    // Fall back to a listener without `ignore_non_fatal_signals` before Linux 5.19, where a signal can
+    // interrupt a call while this process is performing it.
     let listener = [true, false].into_iter().find_map(|ignore_non_fatal_signals| {
         let flags = FilterWithListenerFlags {
             ignore_non_fatal_signals,
@@ -297,7 +300,8 @@ fn any_flag_rules(flags: &[libc::c_int]) -> Result<Vec<SeccompRule>, String> {
     flags.iter().map(rule).collect()
 }
 
-/// Matches calls that change another process. They all use 0 for the calling process.
+/// Matches calls that change a process other than the caller. All these calls identify the caller by the
+/// ID 0.
 fn other_process_rules() -> Result<Rules, String> {
     let other = |argument| condition(argument, SeccompCmpOp::Ne, 0).and_then(|one| rule_of(vec![one]));
     let mut rules = BTreeMap::new();
@@ -332,8 +336,8 @@ fn truncation_rules() -> Result<Rules, String> {
     ]))
 }
 
-/// Matches sockets of any family not in `allowed`. Unix sockets reach services that would act for the program
-/// regardless of its permits.
+/// Matches the creation of sockets of any family not in `allowed`. Unix sockets could reach services that
+/// would act for the program regardless of its permits.
 fn other_families(allowed: &[libc::c_int]) -> Result<Vec<SeccompRule>, String> {
     let other_than = |family: &libc::c_int| condition(0, SeccompCmpOp::Ne, u64::from(family.cast_unsigned()));
     Ok(vec![rule_of(

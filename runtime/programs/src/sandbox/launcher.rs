@@ -164,7 +164,8 @@ impl Launcher {
     }
 }
 
-/// Returns the error for a view that cannot be created, although the program could run without one.
+/// Returns the error for a view that cannot be created. It tells the caller that the program could still run
+/// without one.
 pub(super) fn unsupported(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     io::Error::new(io::ErrorKind::Unsupported, cause)
 }
@@ -196,7 +197,8 @@ pub(super) fn launch(arguments: &[OsString], channel: &UnixStream) -> io::Result
     retry_while_busy(|| Err(command.exec()))
 }
 
-/// Sends the descriptors to the parent, and returns the command for `program`, which is a path followed by `argv`.
+/// Sends the stdin pipe and any `listener` to the parent, and returns the command for `program`, which is a
+/// path followed by `argv`.
 pub(super) fn prepare(
     program: &[OsString],
     listener: Option<TcpListener>,

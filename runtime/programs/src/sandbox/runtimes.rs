@@ -26,8 +26,8 @@ const PREFIX_PATHS: [&str; 8] = [
     "etc/openssl@3/openssl.cnf",
 ];
 
-/// Paths that shims need next to their directory. Version managers such as pyenv and asdf replace executables with
-/// shims, which would run the wrong version without these files.
+/// Paths that shims need next to their directory. Version managers such as pyenv and asdf replace executables
+/// with shims, which would run the wrong version without these paths.
 const SHIM_PATHS: [&str; 5] = ["version", "versions", "installs", "plugins", "defaults"];
 
 /// Additional paths of a JDK. `conf/management` is omitted because it can contain passwords.
@@ -66,7 +66,7 @@ pub(super) fn sibling_paths(programs: &Path) -> Vec<PathBuf> {
     } else {
         &["share"]
     };
-    // Homebrew's programs find their libraries through the links there.
+    // Homebrew's programs find their libraries through the symlinks in `opt`.
     let links = tree.join("Cellar").exists().then_some(&"opt");
     let parts = PREFIX_PATHS.iter().chain(versions).chain(shared).chain(links);
     parts.map(|part| tree.join(part)).collect()

@@ -1,7 +1,8 @@
 //! The starter: a thread with a seccomp filter that spawns the threads which start programs.
 //!
-//! They inherit its filter. Loading a filter takes the kernel half a millisecond, during which no other thread of the
-//! process can be started or signaled. The filter is the same for many programs, so it is loaded only once.
+//! Those threads inherit its filter. Loading a filter takes the kernel half a millisecond, during which no
+//! other thread of the process can be started or signaled. The filter is the same for many programs, so it is
+//! loaded only once.
 
 use std::io;
 use std::sync::mpsc::{SyncSender, sync_channel};

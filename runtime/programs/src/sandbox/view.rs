@@ -110,7 +110,7 @@ impl Sandbox {
         {
             let source = view.state.join(PRIVATE).join(index.to_string());
             fs::create_dir_all(&source)?;
-            // An earlier command may have removed its permissions.
+            // An earlier command may have removed this directory's permissions.
             fs::set_permissions(
                 &source,
                 fs::Permissions::from_mode(if index == 0 { 0o700 } else { 0o1777 }),
@@ -151,8 +151,8 @@ impl Sandbox {
         .spawner()
     }
 
-    /// Returns the paths that a program in a view may read, without resolving symlinks, and its executables and
-    /// interpreters.
+    /// Returns two lists: the paths that a program in a view may read, with symlinks unresolved, and the
+    /// program's executables and interpreters.
     fn readable(
         &self,
         view: &SandboxView,
@@ -193,7 +193,8 @@ impl Sandbox {
         (named, executables)
     }
 
-    /// Returns the readable parts of the [`STORES`] that a project uses, and points the command at them.
+    /// Returns the readable parts of the `DEPENDENCY_STORES` that a project uses, and points the command at
+    /// them.
     fn stores(
         &self,
         project: &Path,

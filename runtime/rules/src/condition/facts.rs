@@ -63,7 +63,7 @@ impl<'a> Variables<'a> {
     }
 }
 
-/// Converts to `int` if the value fits, because that is the type of a literal such as `1`.
+/// Converts a count to a CEL `int` if it fits, because that is the type of a literal such as `1`.
 fn count<'a>(count: u64) -> Boxed<'a> {
     match i64::try_from(count) {
         Ok(count) => Box::new(CelInt::from(count)),

@@ -1,7 +1,8 @@
 //! The functions that rewritten expressions call: strict comparisons, precompiled patterns, and the cost meter.
 //!
-//! CEL's own `"80" == 80` is false, which would let an argument of the wrong type pass a rule. Here it is an error.
-//! Overloads are plain function pointers, so the meter is thread-local; evaluation never leaves its thread.
+//! In standard CEL, `"80" == 80` is false, which would let an argument of the wrong type pass a rule. Here it
+//! is an error. CEL overloads are plain function pointers and cannot capture state, so the meter is
+//! thread-local; evaluation never leaves its thread.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -54,7 +55,8 @@ const STEPS_MAX: usize = 250_000;
 /// Maximum length of a regular expression.
 const PATTERN_BYTES_MAX: usize = 256;
 
-/// Size classes of compiled patterns. A search costs one step per byte in the smallest, and proportionally more in the others.
+/// Size classes of compiled patterns, in bytes. A search costs one step per byte of text in the smallest
+/// class, and proportionally more in the others.
 const PATTERN_SIZES: [usize; 4] = [4 << 10, 16 << 10, 64 << 10, 256 << 10];
 
 thread_local! {
@@ -72,8 +74,8 @@ impl Fuel {
         Self(STEPS_MAX)
     }
 
-    /// Runs an evaluation that consumes this fuel. Running out fails it, even if `||` or `exists` has absorbed the
-    /// error.
+    /// Runs an evaluation that consumes this fuel. If the fuel runs out, the evaluation fails, even if `||`
+    /// or `exists` has absorbed the error.
     pub(super) fn burn(&mut self, evaluate: impl FnOnce() -> Result<bool, String>) -> Result<bool, String> {
         STEPS_LEFT.set(self.0);
         let result = evaluate();
@@ -276,7 +278,7 @@ fn order<'b, 'v>(args: &[CowVal<'b, 'v>], accepts: fn(Ordering) -> bool) -> Outc
     let ordered = ordered.ok_or_else(|| mismatch(left, right))?;
     for side in [left, right] {
         charge_for_value(side)?;
-        // As strings, "100" is less than "50".
+        // Reject numeric strings, because "100" sorts before "50".
         let text = side.downcast_ref::<CelString>();
         if text.is_some_and(|text| text.inner().trim().parse::<f64>().is_ok()) {
             return Err(failure(

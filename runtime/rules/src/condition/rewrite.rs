@@ -56,7 +56,7 @@ pub(super) struct Rewriter<'a> {
     patterns: Vec<Pattern>,
     patterns_left: &'a mut usize,
     depth: u16,
-    /// The cost of evaluating each node visited so far once.
+    /// The total cost of one evaluation of all nodes visited so far.
     steps: usize,
 }
 
@@ -106,8 +106,8 @@ impl<'a> Rewriter<'a> {
 
     /// Visits a node whose value is copied or scanned.
     fn operand(&mut self, node: &mut IdedExpr) -> Result<(), String> {
-        // The parts of a literal are already charged. An accumulator (`@result`) stays unwrapped, because only then
-        // does the interpreter append to it in place.
+        // The elements of a literal are already charged for. An accumulator (`@result`) stays unwrapped,
+        // because only then does the interpreter append to it in place.
         let is_paid = match &node.expr {
             Expr::Literal(_) | Expr::List(_) | Expr::Map(_) => true,
             Expr::Ident(name) => name.starts_with('@'),
@@ -172,7 +172,8 @@ impl<'a> Rewriter<'a> {
         if select.test {
             return Ok(Expr::Select(select));
         }
-        // For `a.b`, the interpreter would first build and look up the qualified name "a.b".
+        // Rewrite `a.b` as `a["b"]`. Otherwise the interpreter would first build and look up the qualified
+        // name "a.b".
         let key = node(Expr::Literal(LiteralValue::String(select.field.into())));
         Ok(call(operators::INDEX, vec![*select.operand, key]))
     }

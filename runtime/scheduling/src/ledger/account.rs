@@ -59,7 +59,7 @@ impl BudgetAccount {
         self.limits.get(dimension).map(|_| self.remaining(dimension))
     }
 
-    /// Reserves an amount that has passed [`BudgetAccount::short_dimension`].
+    /// Reserves an amount that the caller has checked with `insufficient_dimension`.
     pub(super) fn reserve(&mut self, amount: Amount) {
         assert!(
             self.short_dimension(&amount).is_none(),
@@ -68,7 +68,7 @@ impl BudgetAccount {
         self.reserved = self.reserved.plus(amount);
     }
 
-    /// Commits an amount that has passed [`BudgetAccount::short_dimension`].
+    /// Commits an amount that the caller has checked with `insufficient_dimension`.
     pub(super) fn commit(&mut self, amount: Amount) {
         assert!(
             self.short_dimension(&amount).is_none(),

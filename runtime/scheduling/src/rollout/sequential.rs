@@ -1,9 +1,10 @@
 //! An anytime-valid sequential test of whether the candidate's jobs do more harm. It needs no fixed sample size.
 //!
-//! For each job, the test bets that above-average harm comes from the candidate. If the versions are equal, a job's
-//! harm is independent of its assignment, so the bet is fair for any traffic. By Ville's inequality, the wealth then
-//! ever reaches `k` times its initial value with a probability of at most `1/k`. The best stake is unknown, so the
-//! wealth is split among several.
+//! This is a test by betting. For each job, the test bets part of a notional wealth that above-average harm
+//! comes from the candidate. If the versions are equal, a job's harm is independent of its assignment, so the
+//! bet is fair for any traffic. By Ville's inequality, the probability that the wealth then ever reaches `k`
+//! times its initial value is at most `1/k`. The best stake is unknown, so the wealth is split among several
+//! stakes.
 
 use serde::{Deserialize, Serialize};
 

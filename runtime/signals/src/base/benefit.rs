@@ -65,7 +65,7 @@ impl KnowledgeBase {
     }
 }
 
-/// Returns an outcome's contribution to a tally, or `None` for an agent's own report.
+/// Returns an outcome's contribution to a tally, or `None` if the agent reported the outcome itself.
 pub(super) fn scored_run(receipt: &Receipt, outcome: &ScoredOutcome, counted: u64) -> Option<ScoredRun> {
     let lessons = receipt
         .exposures

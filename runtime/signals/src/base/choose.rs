@@ -5,10 +5,11 @@
 //! sampling), and a few slots explore rarely tried actions. [`lessons`] fill the remaining capacity. A few selected
 //! signals are withheld to measure their effect, and the control group is shown nothing.
 //!
-//! The strategies that a bundle lists are alternatives, not optional advice: each run outside the control group uses
-//! the one with the largest sample (see [`strategy`]). So a strategy needs no positive gain, is not judged by its results on
-//! other kinds of tasks, gets no exploration slot and is never withheld. On recorded outcomes of real models, treating
-//! strategies as advice lost twice as many successes as choosing by the kind of task alone.
+//! The strategies that a bundle lists are alternatives, not optional advice: each run outside the control
+//! group uses the one with the largest sample (see [`strategy`]). So a strategy needs no positive gain, is
+//! not judged by its results on other kinds of tasks, gets no exploration slot and is never withheld. On
+//! recorded outcomes of real models, treating strategies as advice missed twice as many successes as choosing
+//! a strategy by the kind of task alone.
 
 use std::cell::LazyCell;
 use std::cmp::Ordering;
@@ -126,7 +127,7 @@ impl SignalChoice {
     }
 }
 
-/// Makes the read-only selection for one tenant's run.
+/// Selects the signals for one tenant's run, without changing any state.
 pub(super) struct SignalChooser<'a> {
     pub(super) store: &'a FactStore,
     /// The tenant's beliefs, or `None` if they have not been computed yet.
@@ -277,9 +278,10 @@ impl SignalChooser<'_> {
         choice
     }
 
-    /// Returns the signals that match the task-specific text and, at half their relevance, those matching only the goal
-    /// and instructions. An answer must match the task-specific text. So must an objection once other objections have
-    /// become standing notes, since it would distract from them.
+    /// Returns the signals that match the task-specific text and, at half their relevance, those that match
+    /// only the goal and instructions. A lesson that gives an answer must match the task-specific text.
+    /// Objections must too if other objections have become standing notes, because they would distract from
+    /// those.
     fn candidates(
         &self,
         ask: &RecallRequest,
@@ -412,8 +414,8 @@ impl SignalChooser<'_> {
             SignalState::Retired => return Some(SelectionDecision::Retired),
             SignalState::Probation | SignalState::Active => {}
         }
-        // People have reviewed the built-in signals and the strategies that a bundle lists. Learned and contributed
-        // signals are tried by one run at a time.
+        // Built-in signals and the strategies that a bundle lists have been reviewed by people. Other new
+        // signals have not, so they are tried by one run at a time.
         let is_listed = ask.lists(signal) == Some(true);
         let is_new = known.state == SignalState::Probation
             && known.runs < NOVEL_RUNS
@@ -467,7 +469,7 @@ impl SignalChooser<'_> {
             tokens: ask.tokens_max.min(self.store.params.tokens_max),
             slots: ask.slots_max.min(self.store.params.slots_max),
         };
-        // The option of an external agent is not part of its prompt.
+        // The option chosen for an external agent is not part of its prompt, so it uses no capacity.
         for place in choice.strategies.iter().filter(|_| !ask.receipt_id.is_external()) {
             room.consume(choice.considered[*place].tokens);
         }
@@ -585,8 +587,9 @@ impl SignalChooser<'_> {
     }
 }
 
-/// Returns whether a task is a table row. A row has no snapshot, so its seed depends only on its content. Each run
-/// without lessons must therefore change the next sample, or a recurring row would never get them.
+/// Returns whether a task is a table row. A row has no snapshot, so its seed depends only on its content.
+/// Each run that is shown no lessons must therefore change the next sample, or a recurring row would never be
+/// shown any.
 fn is_row(ask: &RecallRequest) -> bool {
     ask.cut.is_none() && ask.shared_text().is_some()
 }

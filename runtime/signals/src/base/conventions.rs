@@ -1,7 +1,9 @@
-//! Maintains the shortlist of lessons that may be conventions of their kind.
+//! Maintains the shortlist of lessons that may be conventions, meaning that they apply to every task of their
+//! kind.
 //!
-//! A recall cannot weigh every lesson of a large kind. A lesson is listed when a task that it did not match went well with it, when
-//! it matches much of its kind, or when several tasks taught it. It stays while its measured effect is among the best.
+//! A recall cannot evaluate every lesson of a task kind that has many. A lesson is shortlisted if it was
+//! shown to a task that it did not match and the task went well, if it matches many tasks of its kind, or if
+//! several tasks taught it. It stays while its measured effect is among the best.
 
 use std::collections::{BTreeMap, BTreeSet};
 

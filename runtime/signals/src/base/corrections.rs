@@ -73,8 +73,8 @@ impl Learner<'_> {
 }
 
 impl KnowledgeBase {
-    /// Links a lesson to a masked task that taught it, so that the tenant's similar tasks find it. Returns the facts to
-    /// store.
+    /// Links a lesson to the masked text of a task that taught it, so that the tenant's similar tasks find
+    /// the lesson. Returns the facts to store.
     pub fn link_task(
         &mut self,
         lesson: SignalId,
@@ -200,8 +200,8 @@ impl KnowledgeBase {
         })
     }
 
-    /// Rejects a correction in `scope` unless it would reach the same tasks as the lesson `old` that it retires. Also
-    /// rejects it if `old` is pinned.
+    /// Rejects a correction in `scope` unless it would reach the same tasks as the lesson `old`, which it
+    /// supersedes. Also rejects it if `old` is pinned.
     pub fn check_correction(
         &self,
         old: SignalId,
@@ -317,8 +317,8 @@ impl KnowledgeBase {
         Ok(facts)
     }
 
-    /// Rewrites this node's aging notes about stored lessons, and marks recently shown old lessons as in use, so that
-    /// neither expire.
+    /// Rewrites this node's aging notes about stored lessons, and marks recently shown old lessons as in use,
+    /// so that neither the notes nor the lessons expire.
     pub(super) fn renew_notes(&mut self, now: u64) -> Vec<Fact> {
         let held = &self.store;
         let is_recent = |note: &ExtensionFact| !held.needs_renewal(note.at, now);

@@ -61,7 +61,7 @@ impl KnowledgeBase {
         facts
     }
 
-    /// Returns the cost of each kind over all tenants in this base, the most costly first.
+    /// Returns the cost of each task kind over all tenants in this base, the most costly first.
     pub fn costs(&self, now: u64) -> Vec<KindCost> {
         let replica = &self.store.replica;
         let mut by_kind = BTreeMap::<&ScopePath, GroupCosts>::new();

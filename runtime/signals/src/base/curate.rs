@@ -126,8 +126,8 @@ impl KnowledgeBase {
         groups
     }
 
-    /// Adds a lesson that restates its `parents` more briefly. It inherits no evidence. No run is shown both it and a
-    /// parent, so it displaces them only if it scores better.
+    /// Adds a lesson that restates its `parents` more briefly. The new lesson inherits no evidence. No run is
+    /// shown both the new lesson and a parent, so it displaces the parents only if it scores better.
     pub fn consolidate(
         &mut self,
         tenant: u128,

@@ -1,9 +1,9 @@
 //! Erasure of the lessons and task texts that came from given jobs or from a tenant.
 //!
-//! A lesson that other work has also taught is retained, without the erased work's tasks. Each node withdraws its own
-//! copies of these tasks. If a copy belongs to a node that is gone, the lesson is evicted. A tombstone hides a text
-//! permanently and from all tenants, so a lesson that is likely to be taught again, such as a right answer, is evicted
-//! instead.
+//! A lesson that other jobs have also taught is retained, without the task texts of the erased jobs. Each
+//! node withdraws its own copies of these texts. If a copy belongs to a node that is gone, the lesson is
+//! evicted. A tombstone hides a text permanently and from all tenants, so a lesson that is likely to be
+//! taught again, such as a correct answer, is evicted instead of tombstoned.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -90,7 +90,7 @@ impl KnowledgeBase {
             .collect()
     }
 
-    /// Returns the jobs from which a lesson or a task is stored.
+    /// Returns the jobs that produced a stored lesson or task text.
     pub fn source_jobs(&self) -> BTreeSet<JobId> {
         let tasks = self
             .store
@@ -115,7 +115,8 @@ impl KnowledgeBase {
                 .map(|(job, _)| is_teacher(claim.author, Some(job)))
                 .collect::<Vec<_>>()
         };
-        // The job that created the lesson may have been erased earlier, while other work still taught it.
+        // The job that created the lesson may have been erased earlier, when the lesson was retained because
+        // other jobs had also taught it. So check the linked tasks too.
         let is_own = |claim: &Signal| {
             is_teacher(claim.author, claim.born_in)
                 || claim.born_in.is_some() && tasks_of(claim).contains(&true)
@@ -153,7 +154,8 @@ impl KnowledgeBase {
             let is_unique = claim.born_in.is_some()
                 && ![ACCEPTED_SOURCE, CHECK_SOURCE, REPAIR_SOURCE, TOOL_SOURCE].contains(&&*claim.source)
                 && claim.body.text().is_some_and(|text| answer_of(text).is_none());
-            // An eviction does not reach other tenants.
+            // An eviction applies to one tenant only, so a lesson that is shared more widely needs a
+            // tombstone.
             let is_final = (is_unique || claim.share > Visibility::Tenant)
                 && replica
                     .claims(claim.id)
@@ -239,7 +241,8 @@ impl KnowledgeBase {
     fn evict_erased(&mut self, lessons: BTreeSet<(u128, SignalId)>, now: u64) -> Vec<Fact> {
         let mut facts = Vec::new();
         for (tenant, id) in lessons {
-            // An eviction covers what was written up to its time, and other nodes' clocks may be ahead.
+            // An eviction covers only facts written up to its timestamp, and other nodes' clocks may be
+            // ahead.
             let replica = &self.store.replica;
             let created = replica.claims(id).map(|claim| claim.created.0);
             let linked = notes::for_lesson(replica, TASK, id, tenant).map(|note| note.at);

@@ -9,7 +9,8 @@ use crate::facts::fact::{Fact, ScopeId};
 use crate::facts::fixed;
 use crate::facts::replica::notes;
 
-/// One in this many lessons is evicted in a batch, because ranking them scans the whole scope tree.
+/// A batch evicts one in this many lessons. Evictions are batched because ranking the lessons scans the whole
+/// scope tree.
 const BATCH_DIVISOR: usize = 500;
 
 impl FactStore {
@@ -75,7 +76,8 @@ impl FactStore {
             .filter(|(origin, _)| origin.tenant == tenant);
         let sums = cells.map(|(_, cell)| cell.slow_at(now, &self.params));
         let evidence: i64 = sums.map(|sums| i64::from(sums.y) - i64::from(sums.n) / 4).sum();
-        // An agent without a checker cannot displace the lessons of others.
+        // Penalize unchecked lessons, so that an agent without a checker cannot displace the lessons of
+        // others.
         evidence - fixed::ONE * i64::from(notes::is_unchecked(&self.replica, lesson.id, tenant))
     }
 }

@@ -223,7 +223,8 @@ impl KnowledgeBase {
         let now = outcome.at.0;
         let tenant = FactOrigin::tenant_number(&receipt.tenant);
         if receipt.arm == Arm::Control {
-            // A control run teaches nothing, and a caller cannot choose to be in the control group.
+            // A control run needs no screening: it yields no evidence for any signal, and a caller cannot
+            // choose to be in the control group.
             return (
                 self.reporters.trusts(tenant, &receipt.scope, reporter),
                 Vec::new(),
@@ -254,7 +255,7 @@ impl KnowledgeBase {
         (is_admitted, facts.collect())
     }
 
-    /// Subtracts a counted report, after decay, from this node's evidence.
+    /// Subtracts a previously counted report from this node's evidence, allowing for its decay since then.
     fn retract(&mut self, tenant: u128, report: &ReportedOutcome, now: u64) -> Vec<Fact> {
         let mut credited = FactStore::open(KnowledgeInit {
             node: self.store.node,
@@ -285,7 +286,7 @@ impl KnowledgeBase {
             .collect()
     }
 
-    /// Redacts and adds a lesson that the run or job `origin.2` taught. That run does not count as evidence for it.
+    /// Redacts and adds a lesson that `origin.run` taught. That run does not count as evidence for it.
     pub fn propose(
         &mut self,
         origin: LessonOrigin<'_>,

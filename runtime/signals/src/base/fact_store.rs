@@ -30,7 +30,7 @@ pub(super) use search::indexed_signal;
 
 mod search;
 
-/// A signal that ships with this version of anthill. It has to prove itself like any other signal.
+/// A signal that ships with this version of anthill. It is judged by its evidence like any other signal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Builtin {
     /// The kind of task that it applies to.
@@ -195,8 +195,8 @@ impl FactStore {
         .reader(&self.replica)
     }
 
-    /// Returns a run's task text, or an empty string if the task is private and would be replicated with a lesson that
-    /// another run has shared.
+    /// Returns the task text that may be linked to `lesson`. It is empty if the task is private but another
+    /// run has shared the lesson, because the text would be replicated with it.
     pub(super) fn linkable_task<'a>(&self, run: &'a Receipt, lesson: SignalId, share: Visibility) -> &'a str {
         let may_link =
             share != Visibility::Private || self.replica.claims(lesson).all(|claim| claim.share == share);
@@ -209,7 +209,7 @@ impl FactStore {
         writer.write_extension(replica, note, now)
     }
 
-    /// Returns whether a fact written at `at` has used up a quarter of its lifetime.
+    /// Returns whether a quarter of the lifetime of a fact written at `at` has passed.
     pub(super) const fn needs_renewal(&self, at: u64, now: u64) -> bool {
         fixed::is_expired(
             now.saturating_sub(at).saturating_mul(4),
@@ -227,8 +227,8 @@ impl FactStore {
         self.replica.is_signal_revoked(id) || notes::successor(&self.replica, id, tenant).is_some()
     }
 
-    /// Returns the ID of a signal. This is its legacy ID of knowledge format 3 if exactly this text is stored under
-    /// that ID, or an erased text may have been this one.
+    /// Returns the ID of a signal. The legacy ID of knowledge format 3 is used if exactly this text is stored
+    /// under it, or if that ID was erased and nothing is stored under the current ID.
     pub(super) fn id_of(&self, scope: &ScopePath, polarity: Polarity, body: &SignalBody) -> SignalId {
         let exact = dedup::signal_id(scope, polarity, body);
         let legacy = dedup::legacy_id(scope, polarity, body);
@@ -268,7 +268,8 @@ impl FactStore {
         if replica.origins().all(|origin| reader.serves(origin)) {
             return;
         }
-        // A tenant keeps its own evidence even if another tenant, which it does not see, claimed the signal first.
+        // A tenant keeps its own evidence even if the signal was first claimed by another tenant that is
+        // invisible to it.
         let may_read = |replica: &Replica, entry: EntryKey| {
             reader.serves(entry.origin())
                 || replica
@@ -402,7 +403,8 @@ impl FactStore {
         codec::check(fact).is_ok()
     }
 
-    /// Loads the stored facts. This node's own facts do not start a new incarnation here.
+    /// Loads the stored facts. Unlike in `receive`, finding this node's own facts does not start a new
+    /// incarnation.
     fn restore(&mut self, facts: Vec<Fact>, versions: &VersionVector, now: u64) {
         let spans = versions.iter().map(|(stream, head)| VersionSpan {
             stream: *stream,

@@ -12,8 +12,8 @@ use crate::beliefs::view::BeliefCache;
 use crate::choice::guard::{GuardBook, GuardEntry, check};
 use crate::choice::outage::{OUTAGE_THRESHOLD, Outage};
 
-/// The sources that mark a guard as written by a person. On its own node, such a guard gets the strongest configured
-/// mode at once.
+/// The sources that mark a guard as written by a person. On the node where it was written, such a guard gets
+/// the strongest configured mode at once.
 const HUMAN_SOURCES: [&str; 2] = ["person", "operator"];
 
 /// Returns the guards in effect for a tenant, each in the strongest mode that its evidence and `mode_max` allow.

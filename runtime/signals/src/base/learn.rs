@@ -28,7 +28,7 @@ use crate::facts::replica::ACTIONS_PER_TREE_MAX;
 /// Minimum score, in thousandths, for a run to contribute advice.
 const ADVICE_SCORE_MIN: u16 = 500;
 
-/// The failure rate at which a kind starts to store its accepted answers as examples.
+/// The failure rate at or above which the accepted answers for a kind of task are stored as examples.
 const EXAMPLE_FAILURE_RATE_MIN: f64 = 0.2;
 
 /// The result of learning from a run's outcome.
@@ -144,8 +144,8 @@ impl Learner<'_> {
         concluded
     }
 
-    /// Credits a run and returns its baseline. First discounts the affected cells to the regime that this node sees,
-    /// and afterwards votes for a new regime if one of the run's signals has drifted.
+    /// Credits a run and returns its baseline. First discounts the affected evidence cells to the agreed
+    /// regime. Afterwards, votes for a new regime if one of the run's signals has drifted.
     fn credit_run(
         &mut self,
         tenant: u128,
@@ -194,8 +194,8 @@ impl Learner<'_> {
         baseline
     }
 
-    /// Credits the writer of the run's first lesson. After a good outcome, also marks lessons as checked and nominates
-    /// possible conventions.
+    /// Credits the writer of the run's top-ranked lesson. After a good outcome, also marks lessons as checked
+    /// and nominates possible conventions.
     fn review_lessons(&mut self, view: &BeliefCache, run: &credit::CreditedRun<'_>, facts: &mut Vec<Fact>) {
         let tenant = view.origin().tenant;
         let kind = self.store.reader(view, run.now).outcomes(run.scope);
@@ -230,7 +230,8 @@ impl Learner<'_> {
         }
     }
 
-    /// Seconds the votes of other nodes that this node's evidence confirms.
+    /// Casts this node's vote for each regime change that other nodes have proposed and its own evidence
+    /// confirms.
     pub(super) fn second_votes(&mut self, tenant: u128, now: u64) -> Vec<Fact> {
         let params = self.store.params.clone();
         let Some((expiry, view)) = self.views.take(tenant) else {
@@ -272,7 +273,8 @@ impl Learner<'_> {
                 proposal.source = receipt.task_id.to_string();
             }
             if let SignalBody::Text { text } = &mut proposal.body {
-                // Text that the runtime quotes is sanitized, whereas an agent's own text would be rejected.
+                // Text that the runtime quotes is sanitized so that it passes validation. An agent's own text
+                // is only redacted, and may be rejected later.
                 *text = if [ACCEPTED_SOURCE, CHECK_SOURCE, REPAIR_SOURCE, TOOL_SOURCE]
                     .contains(&proposal.source.as_str())
                 {
@@ -281,8 +283,8 @@ impl Learner<'_> {
                     crate::facts::redact::redact(text)
                 };
             }
-            // A tool lesson is for every role that has the tool. It may come from an end user's task, which must not be
-            // stored.
+            // A tool lesson applies to every role that has the tool. Its task is not stored, because it may
+            // be an end user's.
             let is_about_tool = proposal.source == TOOL_SOURCE;
             let root = receipt.scope.lineage().last().filter(|_| is_about_tool);
             let taken = check_may_propose(&proposal, outcome, best_score).and_then(|()| {
@@ -473,7 +475,8 @@ impl Learner<'_> {
     }
 }
 
-/// Whether a run proposed a signal itself. The other rows of a table do count as evidence for a row's lesson.
+/// Whether `run` itself proposed `signal`, and so is not evidence for it. A lesson is attributed only to its
+/// task, and an action or an external run's lesson to the whole job.
 fn is_proposed_by(signal: &Signal, run: &Receipt) -> bool {
     signal.born_in == Some(run.job_id)
         && (signal.body.text().is_none()
@@ -526,7 +529,8 @@ pub(super) fn credit_input<'a>(
     }
 }
 
-/// Checks that a run with this outcome may make a proposal. `best_score` is that of its last revision.
+/// Checks that a run with this outcome may make a proposal. `best_score` is the score of the run's last
+/// revision.
 fn check_may_propose(
     proposal: &Proposal,
     outcome: &ScoredOutcome,

@@ -13,7 +13,7 @@ use crate::facts::replica::{Delta, ExpiryCandidates};
 /// Maximum number of tenants per tick or scan. Tenants are served round-robin.
 pub(super) const TENANTS_PER_TICK: usize = 8;
 
-/// Maximum number of signals and evidence cells for which a tick takes only a few milliseconds.
+/// Maximum number of signals and evidence cells in a small base, whose tick takes only a few milliseconds.
 const SMALL_BASE_ENTRIES_MAX: usize = 4096;
 
 /// The result of a maintenance tick.
@@ -25,7 +25,7 @@ pub struct TickReport {
     pub dropped: usize,
 }
 
-/// A background maintenance scan: a copy of the knowledge base, and the tenants whose views to compute.
+/// A background maintenance scan: a copy of the knowledge base, and the tenants to compute views for.
 pub struct MaintenanceScan {
     copy: KnowledgeBase,
     tenants: Vec<u128>,

@@ -1,6 +1,6 @@
 //! Frequency counts of check objections and tool errors. The frequent ones become standing notes.
 //!
-//! Objections that differ only in values from their tasks count as one mistake, which is represented by the first of
+//! Objections that differ only in task-specific values count as one mistake, represented by the earliest of
 //! their lessons.
 
 use std::cmp::Reverse;
@@ -59,7 +59,7 @@ pub(super) fn pattern(lesson: &Signal, task: &str) -> Option<u32> {
     Some(u32::from_le_bytes(*hasher.finalize().as_bytes().first_chunk()?))
 }
 
-/// Counts one more task that has taught a lesson, if the lesson describes a mistake.
+/// Increments the task count of the mistake that lesson `id` describes, if it describes one.
 pub(super) fn count_mistake(
     held: &mut FactStore,
     id: SignalId,
@@ -68,7 +68,7 @@ pub(super) fn count_mistake(
     now: u64,
 ) -> Option<Fact> {
     let lesson = held.replica.signal(id).filter(|_| held.is_in_use(id, tenant))?;
-    // An agent's own lesson may imitate the runtime's wording.
+    // Check the source, because a lesson written by an agent may imitate the runtime's wording.
     let is_of_runtime = [CHECK_SOURCE, REPAIR_SOURCE, TOOL_SOURCE].contains(&&*lesson.source);
     let pattern = pattern(lesson, task).filter(|_| is_of_runtime)?;
     let mut note = empty_note(&lesson.scope, lesson.trigger.require.first_key_value());
@@ -101,8 +101,9 @@ pub(super) fn count_mistake(
 
 /// Returns the standing notes that a task can use, the most frequent mistake first.
 ///
-/// They are followed by variants of the recurring objections that one task has repaired. A note prevents its variants
-/// from recurring, yet a model generalizes much better from several instances of a mistake than from one.
+/// After them come repaired objections that are too rare to qualify but resemble a recurring one. A note
+/// keeps such variants from ever recurring, yet a model generalizes much better from several instances of a
+/// mistake than from one.
 pub(super) fn standing_notes<'a>(
     held: &'a FactStore,
     view: &BeliefCache,
@@ -136,10 +137,10 @@ pub(super) fn standing_notes<'a>(
     let objections = frequent.iter().flat_map(|(_, lesson)| objection_words(lesson));
     let recurring: BTreeSet<&str> = objections.collect();
     rare.retain(|(_, lesson)| lesson.source == REPAIR_SOURCE && is_variant(lesson, &recurring));
-    // The oldest come first, so that a full set of notes stays cached.
+    // Oldest first, so that a full set of notes does not change and the prompt stays cached.
     rare.sort_by_key(|(_, lesson)| lesson.created);
     frequent.extend(rare);
-    // Tasks with other values can give one lesson several patterns.
+    // Deduplicate: one lesson can have several patterns if its tasks contain different values.
     let mut seen = BTreeSet::new();
     let lessons = frequent.into_iter().map(|(_, lesson)| lesson);
     lessons.filter(|lesson| seen.insert(lesson.id)).collect()

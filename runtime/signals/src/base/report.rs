@@ -29,7 +29,7 @@ use crate::facts::fact::{CellKey, EvidenceCell, ScopeId};
 use crate::facts::replica::{EntryKey, notes};
 use crate::facts::{fixed, lineage};
 
-/// A hypothetical task, for which a query explains the selection.
+/// A query that explains which signals would be selected for a hypothetical task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExplainQuery {
     pub tenant: TenantId,
@@ -323,7 +323,8 @@ impl<'a> ReportBuilder<'a> {
             runs,
             gain,
             origins: origins.len(),
-            // Earlier releases counted only the exposures that were evidence.
+            // The evidence total can exceed the impression count in data from releases that counted only
+            // exposures with evidence.
             exposures: seen
                 .total
                 .max(counters::impression_count(&self.store.replica, signal.id)),

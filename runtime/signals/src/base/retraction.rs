@@ -1,8 +1,8 @@
 //! Retraction of the evidence and lessons that this node learned from a set of runs.
 //!
-//! Evidence is a sum of decayed terms that only its origin writes. The runs are therefore credited again, to an empty
-//! fact store and against their original baselines, and the result is subtracted. The reduced sums replicate like any
-//! newer value.
+//! Evidence is a sum of decayed terms, and only its origin writes it. To retract runs, they are credited
+//! again to an empty fact store, against their original baselines, and the result is subtracted. The reduced
+//! sums replicate like any other update.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -103,7 +103,7 @@ impl KnowledgeBase {
                 .iter()
                 .filter(|shown| shown.is_shown && !shown.is_self_proposed)
                 .filter_map(|shown| Some((shown.signal, shown.lesson?.credit)));
-            // The writer of the first lesson was credited too, and only the live store has that lesson.
+            // The writer of the top-ranked lesson was credited too. Only the live store has that lesson.
             if let Some((id, credit)) = lessons.find(|(_, credit)| *credit > 0.0)
                 && let Some(lesson) = self.store.replica.signal(id)
             {

@@ -1,10 +1,10 @@
 //! Model routing: gathers the evidence for each model that a run lists, and chooses one.
 //!
-//! A model choice is a signal in the top-level scope of the run, so that kinds of tasks share evidence to the extent
-//! that they are alike. It has no text, uses no tokens and no slot, and is never withheld, because every run needs a
-//! model. The control group, which uses the default model, shows how runs do without routing. A model that does worse
-//! than others is harmless as long as it is good enough, so its choice is not quarantined for that. Only revocation or
-//! harm takes it out of use.
+//! A model choice is a signal in the run's top-level scope, so that kinds of tasks share evidence to the
+//! extent that they are alike. It has no text and takes no tokens or slot in the prompt. It is never
+//! withheld, because every run needs a model. The control group uses the default model, and shows how runs do
+//! without routing. A choice is not quarantined for doing worse than others, because its model may still be
+//! good enough. Only revocation or harm takes it out of use.
 //!
 //! After checks have rejected a model's work, the next run is routed among the remaining models by their expected
 //! results. New models are explored only on a task's first run.

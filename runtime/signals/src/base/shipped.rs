@@ -1,9 +1,10 @@
 //! Shipped evidence for the built-in strategies, measured on anthill's own documents.
 //!
-//! It is a prior, not a fact. Every node ships the same values, so they are not stored, exported or gossiped, which
-//! would count them once per node. They do not decay, because they do not age. They weigh a limited number of runs, so
-//! evidence from the user's documents outweighs them. They do not affect a signal's state, because a strategy that is
-//! poor in general may be the best one here and must be tried. Revoking a signal also disables its shipped evidence.
+//! This evidence is a prior, not a replicated fact. Every node ships the same values, so they are not stored,
+//! exported or gossiped, which would count them once per node. They do not decay. Their weight is capped, so
+//! evidence from the user's documents outweighs them. They do not affect a signal's state, because a strategy
+//! that is poor in general may be the best one for this user and must be tried. Revoking a signal also
+//! disables its shipped evidence.
 
 pub use anthill_contracts::knowledge::report::ShippedMeasurement;
 

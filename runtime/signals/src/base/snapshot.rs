@@ -5,9 +5,9 @@
 //! [`UndoLog`](crate::facts::replica::UndoLog)), and copies nothing. Revocations and observed harm apply at once,
 //! regardless of the snapshot.
 //!
-//! Trust and pooling are estimated from all evidence ([`BeliefCache`]). Once there is much evidence, successive
-//! snapshots share these estimates, as the live views do. Each records the version that its estimates came from, so
-//! that a restarted node computes the same ones.
+//! Trust and pooling are estimated from all evidence ([`BeliefCache`]). Once there is much evidence,
+//! successive snapshots share these estimates, as the live views do. Each snapshot records the replica
+//! version that its estimates came from, so that a restarted node computes the same ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +35,8 @@ const REUSE_MS_MAX: u64 = 60 * 60 * 1000;
 /// Up to this many evidence cells, every snapshot gets fresh estimates.
 const FRESH_CELLS_MAX: u64 = 128;
 
-/// Estimates are also recomputed after one change per this many cells, which limits their amortized cost.
+/// Shared estimates are recomputed once the number of changes reaches the cell count divided by this, which
+/// limits their amortized cost.
 const CELLS_PER_CHANGE: u64 = 4;
 
 /// Maximum number of cached views per tenant. Others are recomputed on demand.
@@ -121,8 +122,8 @@ impl KnowledgeBase {
         snapshot
     }
 
-    /// Pins a stored snapshot, so that it stays readable. Built-in signals are not stored, so it is read with the
-    /// current ones.
+    /// Pins a stored snapshot, so that it stays readable. Built-in signals are not stored, so the snapshot
+    /// uses the current ones.
     pub fn pin(&mut self, snapshot: &KnowledgeSnapshot) {
         self.history().pin(snapshot.version);
         self.history().pin(snapshot.view.0);
@@ -178,7 +179,7 @@ impl KnowledgeBase {
         self.store.index_tree(&ask.scope);
         self.views.refresh(&self.store, tenant, now);
         let mut banned = BTreeSet::new();
-        // A ban can change the model, and with it the candidates.
+        // Repeat until no new signal is banned: a ban can change the model, and with it the candidates.
         loop {
             let decided = self.decide_at(snapshot, ask, vector, &banned);
             let candidates = decided.choice.considered.iter().map(|known| known.signal);
@@ -262,13 +263,13 @@ impl KnowledgeBase {
     }
 }
 
-/// Returns whether harm has ended a lesson's trial as a convention, by the live evidence.
+/// Returns whether the live evidence shows enough harm to end a lesson's trial as a convention.
 fn has_harmed_on_trial(held: &FactStore, view: &BeliefCache, lesson: SignalId) -> bool {
     held.replica.has_harm(lesson)
         && Contrast::of(&held.reader(view, view.at()), lesson, LessonRole::Convention).incidents >= HARM_MAX
 }
 
-/// Returns whether a signal is revoked or has caused harm, by the live evidence.
+/// Returns whether the live facts show that a signal is revoked or has caused harm.
 fn is_banned(held: &FactStore, view: Option<&BeliefCache>, signal: SignalId) -> bool {
     let has_harmed = |view: &BeliefCache| {
         let status = lifecycle::state(&held.replica, view, signal, view.at(), &held.params);

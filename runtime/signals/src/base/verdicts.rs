@@ -54,7 +54,7 @@ impl KnowledgeBase {
         if is_new_task && self.is_verdict_only(id, tenant) && self.is_quarantined(id, tenant, now) {
             facts.extend(self.reset_evidence(&contribution, id, at)?);
         }
-        // An earlier job may have run the same task, and got another answer.
+        // An earlier job may have run the same task and recorded a different right answer.
         if answer_of(&text).is_some() {
             for other in receipt.exposures.iter().filter(|other| other.signal != id) {
                 if other.body.text().and_then(answer_of).is_some() {
@@ -191,7 +191,8 @@ impl KnowledgeBase {
     }
 }
 
-/// Returns the text to store for a verdict. Rejects an answer that would be useless.
+/// Returns the text to store for a verdict. Rejects a right answer that sanitizing would alter, or whose task
+/// has no words to find it by.
 fn verdict_text(receipt: &Receipt, text: &str, share: Visibility) -> Result<String, SignalRejection> {
     let masked = sanitize::clean_lesson(text)?;
     if let Some(answer) = answer_of(&masked) {

@@ -1,8 +1,8 @@
 //! A cache of each tenant's view (its beliefs about the facts), which expires after [`VIEW_TTL_MS`].
 //!
-//! Evidence is read from the facts, not from the view. A view only has to know which keys have evidence, and is updated
-//! with new keys at once, so evidence from another node counts for the next run. Trust and caps are recomputed with the
-//! next view.
+//! Evidence is read from the facts, not from the view. A view only tracks which keys have evidence. New keys
+//! are added to it at once, so evidence from another node counts for the next run. Trust and caps change only
+//! when the view is rebuilt.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +13,8 @@ use crate::facts::fact::Fact;
 /// The time to live of a cached view.
 pub const VIEW_TTL_MS: u64 = 10_000;
 
-/// The time to live of a view that a background scan computed. A recall pays for a new view only if no scan reaches its
-/// tenant in time.
+/// The time to live of a view that a background scan computed. A recall has to rebuild the view only if no
+/// scan covers its tenant within this time.
 const SCANNED_VIEW_TTL_MS: u64 = 5 * 60 * 1000;
 
 /// The cached views of the tenants.
@@ -60,7 +60,8 @@ impl ViewCache {
         }
     }
 
-    /// Extends the current views until a scan replaces them, and starts recording the evidence that the scan misses.
+    /// Postpones the expiry of the current views until a scan replaces them, and starts recording the
+    /// evidence that the scan misses.
     pub(super) fn await_scan(&mut self, now: u64) {
         self.missed = Some(Vec::new());
         for (expiry, view) in self.by_tenant.values_mut() {

@@ -21,8 +21,9 @@ use crate::params::Params;
 /// The cap on one origin's z-score, as a multiple of the required mean.
 const Z_CAP_FACTOR: f64 = 2.0;
 
-/// Minimum required mean z-score. In a large fleet a lower mean would be significant, but dishonest origins and a
-/// little bad luck could reach it. If a third of the origins are dishonest, the others must still average half of this.
+/// The floor on the required mean z-score. In a large fleet a lower mean would be significant, but dishonest
+/// origins and a little bad luck could reach it. Even if a third of the origins are dishonest, the others
+/// must average half of this value.
 const MEAN_Z_MIN: f64 = 0.9;
 
 /// The shortfall of a scope's recent runs against its earlier ones, and its sampling variance.

@@ -1,11 +1,12 @@
 //! Estimates the gain from the knowledge, using only randomized experiments.
 //!
-//! Two experiments run continuously: some runs are shown nothing (the control group), and some selected signals are
-//! withheld from runs that see the others. Assignment is random, so the differences are causal, however poor the
-//! reader's estimates were. Both are adjusted for the kind of task: a control run is compared with the treated runs of
-//! its scope, and a withheld signal with its own exposures in that scope. This removes task difficulty from the noise
-//! without adding bias (post-stratification; Miratrix, Sekhon and Yu 2013). The sum of the shown signals' posteriors is
-//! not reported, because it is only the reader's own prediction.
+//! Two experiments run continuously: some runs are shown nothing (the control group), and some selected
+//! signals are withheld from runs that see the others. Assignment is random, so the differences are causal
+//! even if the selection's estimates were poor. Both are adjusted for the kind of task: a control run is
+//! compared with the treated runs of its scope, and a withheld signal with its own exposures in that scope.
+//! This removes task difficulty from the noise without adding bias (post-stratification; Miratrix, Sekhon and
+//! Yu 2013). The sum of the shown signals' posteriors is not reported, because it is a prediction and not a
+//! measurement.
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,10 @@
 //! Change-point detection for a whole scope, as opposed to the drift of one signal.
 //!
-//! The cause of one signal's drift may have left its siblings unaffected, in which case forgetting their evidence is
-//! costly. Or it may have changed the whole scope, in which case their evidence misleads. The siblings' next runs
-//! decide, and are pooled so that a few of each are enough. Waiting for a second signal to drift is not enough, because
-//! that never happens in a third of the changed scopes. Discounting the siblings slightly on every drift would have a
-//! cost whenever only one signal has drifted.
+//! When one signal drifts, its siblings (the scope's other signals) may be unaffected, in which case
+//! forgetting their evidence is costly. Or the whole scope may have changed, in which case their evidence
+//! misleads. The siblings' next runs decide, and are pooled so that a few of each are enough. Waiting for a
+//! second signal to drift is not enough, because in a third of the changed scopes none does. Discounting the
+//! siblings slightly on every drift would lose evidence whenever only one signal has drifted.
 
 use crate::beliefs::evidence::SignalEvidence;
 use crate::beliefs::view::EvidenceReader;
@@ -13,9 +13,9 @@ use crate::facts::fact::ScopeId;
 /// Minimum number of recent runs of the siblings for the test.
 const RUNS_MIN: f64 = 2.0;
 
-/// After a change, a scope is not tested again until it has this many times as many runs as recent runs, so that one
-/// change counts once. This takes one to three fast half-lives if no runs follow, and seven to ten if they continue at
-/// the same rate.
+/// After a change, a scope is not tested again until the ratio of all its runs to its recent runs reaches
+/// this value, so that one change counts once. This takes one to three fast half-lives if no runs follow, and
+/// seven to ten if they continue at the same rate.
 const COOLDOWN_RATIO: f64 = 8.0;
 
 /// The amount by which a sibling's recent outcomes fall short of the prediction from its earlier runs, and its sampling
@@ -56,7 +56,8 @@ pub fn has_scope_changed(reader: &EvidenceReader<'_>, scope: ScopeId) -> bool {
         return false;
     }
     if !is_cut {
-        // Ignore the signal that dropped most: it may be the only one, and is then no evidence about its siblings.
+        // Ignore the signal that dropped most: if no other has dropped, it is no evidence that the whole
+        // scope has changed.
         siblings.sort_by(|left, right| left.sum.total_cmp(&right.sum));
         siblings.pop();
     }

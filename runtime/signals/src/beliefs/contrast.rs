@@ -117,8 +117,8 @@ impl Contrast {
         sum
     }
 
-    /// Reads a lesson's comparison as a convention. Until that has enough runs, a widespread lesson's comparison as a
-    /// match is added to it.
+    /// Reads a lesson's comparison in the convention role. While that has too few runs, adds the comparison
+    /// in the match role if the lesson is widespread.
     pub fn as_convention(reader: &EvidenceReader<'_>, lesson: SignalId) -> Self {
         let own = Self::of(reader, lesson, LessonRole::Convention);
         if own.is_measured() || !is_widespread(reader, lesson) {

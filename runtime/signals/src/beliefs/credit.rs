@@ -1,13 +1,13 @@
 //! Credit assignment: attributes the outcome of a run to the signals that it was shown.
 //!
-//! Each signal is credited with its advantage: the outcome, minus the scope's baseline without signals, minus the
-//! expected gains of the other shown signals. Advantages are facts and remain additive as the expectations change, so
-//! evidence merges without a co-occurrence matrix of signals. Counting the successes of runs with a signal would favor
-//! signals that are shown for easy tasks. Subtracting the runs without it would favor signals that are not shown for
-//! hard tasks.
+//! Each signal is credited with its advantage: the outcome, minus the scope's baseline without signals, minus
+//! the expected gains of the other shown signals. Advantages are stored as facts and stay additive when the
+//! expectations change, so evidence merges without a co-occurrence matrix of signals. Simply counting the
+//! successes of runs with a signal would favor signals that are shown for easy tasks. Comparing them with all
+//! runs without the signal would favor signals that are not shown for hard tasks.
 //!
-//! A lesson is credited only to the extent that the task concerned it. Its comparison with runs without it is stored
-//! separately; see [`contrast`].
+//! A lesson is credited only to the extent that it was relevant to the task. Its comparison with runs without
+//! it is stored separately; see [`contrast`].
 //!
 //! A run is credited to its scope and to every ancestor, so a scope's sums include its descendants.
 
@@ -26,10 +26,10 @@ const BASELINE_PRIOR: f64 = 0.5;
 
 /// The weight of [`BASELINE_PRIOR`], in runs.
 ///
-/// The first runs of a scope are measured against the baseline at that time, and their advantages are never revised.
-/// With a weight of one run, the baseline jumps with each outcome, so a signal tried after a lucky streak looks
-/// permanently worse than one tried after an unlucky streak. A fleet of 64 nodes lost 7 % more with a weight of one
-/// than with ten.
+/// The first runs of a scope are measured against the baseline at that time, and their advantages are never
+/// revised. With a weight of one run, the baseline jumps with each outcome, so a signal tried after a lucky
+/// streak looks permanently worse than one tried after an unlucky streak. In a fleet of 64 nodes, losses were
+/// 7 % higher with a weight of one than with ten.
 const BASELINE_PRIOR_RUNS: f64 = 10.0;
 
 /// A signal that was selected for a run, whether shown or withheld.
@@ -58,7 +58,8 @@ pub struct LessonUse {
 }
 
 impl LessonUse {
-    /// Returns whether the run belongs to the lesson's comparison. A match is compared only while it is in doubt.
+    /// Returns whether the run counts toward the lesson's shown-versus-withheld comparison. For a match, it
+    /// does only while the lesson is withheld at a significant rate.
     fn is_compared(self) -> bool {
         self.role == LessonRole::Convention || self.propensity < 0.95
     }
@@ -208,8 +209,8 @@ pub fn credit_run(
 
 /// Credits a finished run against a baseline in which each origin counts by its `weight`, in Q16.16.
 ///
-/// An agent's own report changes nothing. Control runs and withheld signals are counted separately: they measure the
-/// gain of the rest, and learning from them would bias that measurement.
+/// An agent's own report changes nothing. Control runs and withheld signals are counted separately: they
+/// serve to measure the gain of the shown signals, and learning from them would bias that measurement.
 pub fn credit_run_weighted(
     replica: &mut Replica,
     writer: &mut FactWriter,

@@ -4,9 +4,9 @@
 //! node. Only the last step, a cap on remote evidence, uses floating point. A running sum that each merge updates is
 //! not used, because with decay it would depend on the order of arrival.
 //!
-//! All origins of a key are summed. Selecting the 64 with the most runs would add a tenth to the time of a read with
-//! eight origins, and would matter only for keys with more than 64 origins, whose sums the caps on remote evidence
-//! already limit.
+//! All origins of a key are summed. Summing only the 64 with the most runs would make a read with eight
+//! origins a tenth slower. It would also matter only for keys with more than 64 origins, whose sums are
+//! already limited by the caps on remote evidence.
 
 use anthill_contracts::knowledge::signal::{BundleClass, FactOrigin};
 

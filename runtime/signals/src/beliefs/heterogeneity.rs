@@ -1,10 +1,10 @@
 //! Estimates the heterogeneity between origins, which limits the weight of remote evidence.
 //!
-//! Remote evidence applies here only to the extent that the origins' work is alike. A signal's means at different
-//! origins differ by chance, and by the differences in their work. The second component, tau², is estimated from the
-//! excess over the first. Remote evidence then counts for at most 0.25 / tau² runs, because beyond that the variance
-//! between origins outweighs the sampling noise. A fixed cap is not used, because it would be off by a factor of twenty
-//! in one direction or the other.
+//! Remote evidence applies to this node only to the extent that the origins' work is alike. A signal's mean
+//! differs between origins because of sampling noise and because their work differs. The variance due to
+//! their work, tau², is estimated as the excess over the sampling noise. Remote evidence then counts for at
+//! most 0.25 / tau² runs, because beyond that the variance between origins outweighs the sampling noise. A
+//! fixed cap is not used, because it would be off by a factor of twenty in one direction or the other.
 
 use std::collections::BTreeMap;
 
@@ -29,8 +29,9 @@ struct HeterogeneitySums {
     slope: f64,
 }
 
-/// Returns the cap on remote evidence for each scope, in runs. It is infinite if origins show no difference. `counts`
-/// selects the cells to compare, because cells of past regimes differ from current ones after any change.
+/// Returns the cap on remote evidence for each scope, in runs. It is infinite if origins show no difference.
+/// The predicate `counts` selects the cells to compare, so that cells of past regimes, which differ from
+/// current ones, can be excluded.
 pub fn caps(
     replica: &Replica,
     counts: impl Fn(&CellKey, FactOrigin, &EvidenceCell) -> bool,

@@ -42,8 +42,8 @@ pub const CONFIRMATIONS_MIN: usize = 2;
 /// Maximum number of nodes that show a signal on probation, each to one run at a time.
 pub const PROBATION_NODES_MAX: usize = 24;
 
-/// A lesson is quarantined if it concerned at least `FUTILE_RUNS` runs and at most this share succeeded, while its
-/// kind's success rate is at least `KIND_SUCCESS_MIN`.
+/// A lesson is quarantined if it was credited with at least `FUTILE_RUNS` runs and at most this share of them
+/// succeeded, while the success rate of its kind of task is at least `KIND_SUCCESS_MIN`.
 const FUTILE_SUCCESS_MAX: f64 = 0.05;
 const FUTILE_RUNS: f64 = 16.0;
 const KIND_SUCCESS_MIN: f64 = 0.3;
@@ -65,9 +65,9 @@ pub enum StateReason {
     Superseded(SignalId),
     /// An earlier release derived it by negating advice.
     Negation,
-    /// It helps the tasks of its kind that it does not resemble.
+    /// It helps tasks of its kind even if they do not resemble it.
     Convention,
-    /// Almost all tasks that it concerned have failed.
+    /// Almost all runs that were credited to it have failed.
     Futile,
     /// It has caused harm.
     Harmed {
@@ -192,9 +192,9 @@ pub fn state(
     standing(state, reasons, posterior)
 }
 
-/// Whether this node may show a signal on probation to one more run, given `waiting` unfinished runs with it. Only the
-/// [`PROBATION_NODES_MAX`] nodes of the tenant with the smallest hashes for the signal may (rendezvous hashing), so the
-/// limit holds across the fleet without coordination.
+/// Whether this node may show a signal on probation to another run. `waiting`, the number of unfinished runs
+/// that were shown it, must be zero. Only the tenant's [`PROBATION_NODES_MAX`] nodes with the smallest hashes
+/// for the signal qualify (rendezvous hashing), so the limit holds across the fleet without coordination.
 pub fn may_start_trial(replica: &Replica, signal: &Signal, own: FactOrigin, waiting: usize) -> bool {
     if waiting > 0 {
         return false;
@@ -252,7 +252,8 @@ impl LifecycleEvidence {
         if signal.body.text().is_some() {
             record.matched = Contrast::of(reader, signal.id, LessonRole::Match);
             record.unmatched = Contrast::of(reader, signal.id, LessonRole::Convention);
-            // A lesson on trial as a convention did not concern those tasks, so their harm only ends the trial.
+            // A lesson on trial as a convention did not match the tasks that it was shown for, so harm in
+            // those runs only ends the trial.
             if record.unmatched.incidents > 0
                 && (record.unmatched.helps(0.0, params)
                     || pins::is_pinned(replica, view.origin().tenant, signal.id))
@@ -367,7 +368,8 @@ impl LifecycleEvidence {
         is_futile.then_some((SignalState::Quarantined, StateReason::Futile))
     }
 
-    /// Returns the gain: that of a lesson's comparison in its main role if there is one, and otherwise the advantage.
+    /// Returns the posterior gain. Uses a lesson's comparison in its main role if there is one, and otherwise
+    /// the signal's advantage.
     fn posterior(&self, params: &Params) -> Posterior {
         let as_convention = f64::from(self.unmatched.shown);
         if as_convention > self.n && (self.n == 0.0 || self.unmatched.helps(0.0, params)) {

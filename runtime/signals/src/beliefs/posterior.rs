@@ -1,9 +1,9 @@
 //! The posterior distribution of a signal's gain.
 //!
-//! A scope is shrunk toward its parent, which counts as a few of its own runs, so a specific kind of task starts from
-//! the estimate for the general one. Counters of helpful and harmful runs are not used, because they favor signals that
-//! are shown for easy tasks. Nor is the mean outcome with the signal, which is not comparable between signals that are
-//! shown for different tasks.
+//! A scope's estimate is shrunk toward its parent's, which weighs as much as a few runs, so a specific kind
+//! of task starts from the estimate for the general one. Counters of helpful and harmful runs are not used,
+//! because they favor signals that are shown for easy tasks. Nor is the mean outcome with the signal, which
+//! is not comparable between signals that are shown for different tasks.
 
 use crate::beliefs::evidence::SignalEvidence;
 use crate::params::Params;

@@ -23,7 +23,7 @@ use crate::params::Params;
 pub struct Regime {
     /// The number of times that the signal itself has drifted.
     pub drifts: u8,
-    /// The number of times that its whole scope has changed.
+    /// The number of times that the signal's whole scope has changed.
     pub era: u8,
 }
 
@@ -47,9 +47,10 @@ impl Regime {
     /// Discounts a cell from an earlier regime to this one. Older runs are weighted by [`Regime::weight`], and recent
     /// runs by the degree to which the older ones failed to predict them.
     ///
-    /// For about one fast half-life after a change, most recent runs still predate it. If they counted fully, the
-    /// sooner a change is detected, the longer they would support the signal that just failed. If they were dropped,
-    /// the fleet would have to retry what it has just seen fail, which takes more rounds than the detection.
+    /// For about one fast half-life after a change, most recent runs still predate it. Counting them fully
+    /// would keep supporting the signal that just failed, and for longer the sooner the change was detected.
+    /// Dropping them would make the fleet retry what it has just seen fail, which takes more rounds than the
+    /// detection.
     #[must_use]
     pub fn discount(self, cell: EvidenceCell, params: &Params) -> EvidenceCell {
         let keep = self.weight(&cell, params);
@@ -114,9 +115,9 @@ pub const fn quorum(active: usize) -> usize {
 
 /// Whether the `voters` among a scope's `active` origins form a quorum for a reader of the tenant `own`.
 ///
-/// If the reader's tenant is active in the scope, the quorum is more than a third of its nodes, and each other tenant
-/// contributes at most a third of that quorum, however many nodes it claims. Otherwise each tenant has one vote, which
-/// it casts if more than a third of its nodes do.
+/// If the reader's tenant is active in the scope, the quorum is more than a third of that tenant's nodes, and
+/// each other tenant contributes at most a third of the quorum, however many nodes it claims. Otherwise each
+/// tenant has one vote, which counts if more than a third of its nodes have voted.
 pub fn has_quorum(own: u128, voters: &BTreeSet<FactOrigin>, active: &BTreeSet<FactOrigin>) -> bool {
     // (voters, active origins) by tenant.
     let mut seats: BTreeMap<u128, (usize, usize)> = BTreeMap::new();

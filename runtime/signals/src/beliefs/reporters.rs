@@ -1,9 +1,10 @@
 //! Trust in the API keys that report outcomes to one node.
 //!
-//! Other nodes judge a node as a whole, and a node trusts its own evidence, so it must screen its reporters before it
-//! writes any. It compares the advantages that each key reports for a signal with the reports of the other keys in the
-//! scope tree. As with nodes, this needs a majority: with fewer than three established keys, all are trusted. When a
-//! key loses trust, its recent reports are retracted. The tallies are not persisted.
+//! Other nodes judge a node as a whole, and a node always trusts its own evidence, so it must screen its
+//! reporters before it writes their evidence. It compares the advantages that each key reports for a signal
+//! with the reports of the other keys in the scope tree. As with nodes, this needs a majority: with fewer
+//! than three established keys, all are trusted. When a key loses trust, its recent reports are retracted.
+//! The tallies are not persisted.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -32,8 +33,8 @@ const OUTCOME_VARIANCE_MAX: f64 = 0.25;
 /// The z-score of disagreement above which a key is distrusted.
 const DISTRUST_Z: f64 = 3.0;
 
-/// If other keys also report on a signal, a key's counted reports are limited to this many, plus this many for each
-/// report of the others.
+/// If other keys also report on a signal, at most `VOLUME_RUNS * (1 + others)` of one key's reports count,
+/// where `others` is the number of their counted reports.
 const VOLUME_RUNS: f64 = 8.0;
 
 /// Maximum number of pools, and of tallies per pool. At the limit, the least recently used half is dropped.
@@ -210,7 +211,7 @@ impl ReporterPool {
             self.due_in -= 1;
             return Vec::new();
         }
-        // Judging is linear in the pool's size, so amortize it.
+        // Judging takes time linear in the pool's size, so amortize it.
         self.due_in = self.size / 32;
         self.judge(now);
         if self.distrusted.is_empty() {

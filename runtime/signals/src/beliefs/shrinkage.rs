@@ -4,16 +4,17 @@
 //! prior for a signal therefore comes from its siblings, each counting for at most 0.25 / tau² runs. So a sibling in
 //! which the signal is always shown, because it is good there, does not dominate the others.
 //!
-//! tau² is estimated from the evidence: a grid search maximizes the leave-one-out predictive likelihood of the gain of
-//! each scope's leader, its best signal. Only leaders are used, because they determine the choice. The method of
-//! moments over all means (`DerSimonian` and Laird 1986) is not used, because it makes unrelated scopes look alike:
-//! losing signals are abandoned after a run or two and look the same everywhere, all signals agree on very easy kinds
-//! of tasks, and both outnumber the leaders. A likelihood is also not misled by learners that stop after bad luck.
+//! tau² is estimated from the evidence: a grid search maximizes the leave-one-out predictive likelihood of
+//! the gain of each scope's best signal, its leader. Only leaders are used, because they determine the
+//! choice. The method of moments over all means (`DerSimonian` and Laird 1986) is not used, because it makes
+//! unrelated scopes look alike: losing signals are abandoned after a run or two and look the same everywhere,
+//! all signals do equally well on very easy kinds of tasks, and both cases outnumber the leaders. A
+//! likelihood also stays valid if a signal is abandoned after bad luck.
 //!
-//! One kind of task may still be an outlier, for which the worst signal elsewhere is the best. A single tau² would
-//! predict the same for it as for the others, so confidently that nothing else would be tried. Each scope therefore
-//! borrows from its siblings only in proportion to the probability that it resembles them, judged by all signals with
-//! evidence both there and elsewhere.
+//! One kind of task may still be an outlier, whose best signal is the worst elsewhere. A single tau² would
+//! predict the same for it as for its siblings, so confidently that nothing else would be tried. Each scope
+//! therefore borrows from its siblings only in proportion to the probability that it resembles them, judged
+//! by all signals that have evidence both in the scope and in a sibling.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,7 +45,7 @@ const OUTLIER_PRIOR: f64 = 0.2;
 /// Minimum number of runs of a signal in a scope for its mean to be compared.
 const RUNS_MIN: f64 = 1.0;
 
-/// Minimum number of runs since the estimates were computed for these runs to be used.
+/// Runs that arrived after the estimates were computed are used only once there are at least this many.
 const FRESH_RUNS_MIN: f64 = 0.5;
 
 /// The number of scopes over which new runs are assumed to be spread, if their distribution is unknown.
@@ -177,7 +178,8 @@ impl Shrinkage {
                 sum.add(mean.gain, tau2 + mean.variance);
             }
         }
-        // For runs since the estimates were computed, only the sum in the parent is known.
+        // For runs that arrived after the estimates were computed, only their sum in the parent scope is
+        // known.
         let seen = member.map_or_else(SignalEvidence::default, |member| member.parent_evidence);
         let fresh = known.without(seen);
         if fresh.n >= FRESH_RUNS_MIN {
@@ -273,7 +275,7 @@ fn default_tau2(params: &Params) -> f64 {
     params.noise_var / params.backoff_runs.max(f64::MIN_POSITIVE)
 }
 
-/// Limits a variance of gains to less than the prior variance, by adding their precisions.
+/// Caps a variance of gains below the prior variance, by adding the two precisions.
 fn limit_by_prior(variance: f64, params: &Params) -> f64 {
     (params.prior_sd.powi(-2) + variance.recip()).recip()
 }

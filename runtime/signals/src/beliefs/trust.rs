@@ -1,10 +1,11 @@
 //! Trust: the weight of each origin's evidence, judged against the evidence of all other origins.
 //!
-//! A dishonest origin must disagree with the honest ones. So each origin's claims are compared, key by key, with the
-//! pool of the others. An origin that deviates more than chance allows is down-weighted, and the pool is rebuilt
-//! without it, for a few passes. The claimed volume cannot be checked in this way, so it is capped by the volume of
-//! other origins. Only claims of the current regime are compared, because honest origins that lag behind a change would
-//! otherwise look dishonest.
+//! A dishonest origin necessarily disagrees with the honest ones, so each origin's claims are compared, key
+//! by key, with the pool of the others. An origin that deviates more than chance allows is down-weighted, and
+//! the pool is rebuilt without it. This repeats for a few passes. The number of runs that an origin claims
+//! cannot be checked in this way, so it is capped based on the other origins' numbers. Only claims of the
+//! current regime are compared, because honest origins that lag behind a change would otherwise look
+//! dishonest.
 //!
 //! Each node computes trust for itself from the facts. Reputations are not gossiped, because dishonest origins would
 //! gossip them too. A cap on volume alone is not enough, because it does not test whether a claim is true.
@@ -46,9 +47,9 @@ impl OriginTrust {
 
     /// Computes the trust of the reader `own`, whose own evidence is always trusted.
     ///
-    /// An origin is judged only against the origins of its tenant, for which the runs of one scope are alike. Across
-    /// tenants a deviation may be an honest difference, so such evidence is only capped: here by volume, and by
-    /// [`crate::beliefs::heterogeneity::caps`].
+    /// An origin is judged only against the origins of its own tenant, whose runs in one scope are alike.
+    /// Across tenants a deviation may be an honest difference, so other tenants' evidence is only capped: by
+    /// volume here, and by [`crate::beliefs::heterogeneity::caps`].
     pub fn of(replica: &Replica, own: FactOrigin, now: u64, params: &Params) -> Self {
         let held = claims::current_sums(replica, own.tenant, now, params);
         let active = bounds::count_active(&held);
@@ -109,7 +110,8 @@ impl VolumeCap<'_> {
     }
 }
 
-/// Returns the weight of each origin that has evidence, in Q16.16. The weight of `own` is 1. See [`OriginTrust::of`].
+/// Returns the weight of each origin that has evidence, in Q16.16. The weight of `own` is 1. See
+/// `OriginTrust::compute`.
 pub fn weights(replica: &Replica, own: FactOrigin, now: u64, params: &Params) -> BTreeMap<FactOrigin, i64> {
     OriginTrust::of(replica, own, now, params).weights
 }

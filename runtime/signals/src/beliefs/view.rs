@@ -1,4 +1,5 @@
-//! A reader's view: the cached estimates that depend on all facts.
+//! A reader's view: the cached estimates that depend on all facts. A reader is the origin (a tenant on a
+//! node) that evaluates the facts.
 //!
 //! Trust, caps and regimes are too expensive to compute for every query, so they are recomputed about every ten seconds
 //! and cached here. A view is never stored or replicated, and two nodes may have different views of equal facts.
@@ -36,7 +37,8 @@ pub struct BeliefCache {
     signals: BTreeMap<ScopeId, BTreeSet<SignalId>>,
     /// The regimes that have reached a quorum.
     agreed_regimes: BTreeMap<ScopeId, ScopeRegimes>,
-    /// The regimes by which evidence is read: the agreed ones and, during an alarm, the reader's own votes.
+    /// The regimes that apply when evidence is read: the agreed ones and, during an alarm, those that the
+    /// reader has voted for.
     regimes: BTreeMap<ScopeId, ScopeRegimes>,
     is_alarmed: bool,
 }
@@ -179,7 +181,7 @@ impl BeliefCache {
         &self.shrinkage
     }
 
-    /// Returns the regime by which a signal's evidence in a scope is read.
+    /// Returns the regime that applies when a signal's evidence in a scope is read.
     pub fn regime(&self, scope: ScopeId, signal: SignalId) -> Regime {
         self.regimes
             .get(&scope)

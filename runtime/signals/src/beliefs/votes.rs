@@ -65,8 +65,8 @@ fn deviates(reader: &EvidenceReader<'_>, signal: SignalId, scope: ScopeId, z: f6
         return false;
     }
     let old = reader.slow(signal, scope).without(fast);
-    // A young signal's recent runs are most of its runs. An apparent change is then just a bad start, after which a
-    // learner stops trying it.
+    // Most runs of a young signal are recent. An apparent change is then just a bad start, after which the
+    // signal stopped being selected.
     if old.n < params.drift_runs_min.max(2.0 * fast.n) {
         return false;
     }
@@ -93,8 +93,9 @@ fn divergence(runs: f64, sum: f64, mean: f64) -> f64 {
 /// Votes for a new regime of each of `signals` that has drifted, and of the scope itself if it has changed. Returns the
 /// fact if there is a new vote.
 ///
-/// A vote is for the successor of the agreed regime, so an origin casts at most one until that passes. The next vote
-/// needs evidence from after the discount on both sides of the comparison, which takes at least one fast half-life.
+/// A vote is always for the regime after the agreed one, so an origin casts at most one vote until that
+/// regime passes. A further vote needs both the recent and the earlier runs to postdate the discount, which
+/// takes at least one fast half-life.
 pub fn vote(
     replica: &mut Replica,
     writer: &mut FactWriter,
@@ -143,14 +144,15 @@ fn scope_change_vote(reader: &EvidenceReader<'_>, own: FactOrigin, scope: ScopeI
     (!is_cast && has_scope_changed(reader, scope)).then_some((turn, next))
 }
 
-/// Runs the periodic pass over all scopes, about once per view. Discounts this origin's cells of drifted signals, and
-/// seconds the pending votes that the reader's evidence supports. It is cheap for scopes without votes. Returns the new
-/// facts.
+/// Runs the periodic pass over all scopes, about once per view rebuild. Discounts this origin's cells of
+/// drifted signals, and joins the pending votes that the reader's evidence supports. It is cheap for scopes
+/// without votes. Returns the new facts.
 ///
-/// A node that rarely works in a scope would otherwise vote late and delay the quorum. Confirming a suspicion takes
-/// less evidence than raising one among thousands of signals, so a lower z-score is enough. The deviation must still
-/// show in evidence that this reader trusts, so no number of votes alone can move a node. This pass starts votes on
-/// signals only during an alarm: at other times, testing so often multiplies false votes and saves only one round.
+/// Without this pass, a node that rarely works in a scope would vote late and delay the quorum. Confirming a
+/// suspicion takes less evidence than raising one among thousands of signals, so a lower z-score is enough.
+/// The deviation must still show in evidence that this reader trusts, so votes alone never make a node vote.
+/// This pass starts votes on signals only during an alarm: at other times, testing so often multiplies false
+/// votes and saves only one round.
 pub fn second_votes(replica: &mut Replica, writer: &mut FactWriter, reader: &ReadContext<'_>) -> Vec<Fact> {
     let scopes: Vec<ScopeId> = replica.scopes_with_evidence().collect();
     let mut facts = Vec::new();
@@ -203,8 +205,9 @@ fn own_votes(
     votes
 }
 
-/// Discounts the writer's own cells of a scope's drifted signals, even unused ones; see [`discount_cell`]. Until then only a
-/// cell's recent runs are read. These decay fast, and a signal without evidence would be tried again.
+/// Discounts the writer's own cells of a scope's drifted signals, even unused ones; see [`discount_cell`].
+/// Until a cell is discounted, only its recent runs are read. These decay fast, and a signal left without
+/// evidence would be tried again.
 fn discount_drifted_cells(
     replica: &mut Replica,
     writer: &mut FactWriter,

@@ -20,7 +20,8 @@ use crate::beliefs::view::EvidenceReader;
 use crate::facts::fact::ScopeId;
 use crate::facts::fixed;
 
-/// Minimum share of its width that the sampling distribution retains, however many runs are in flight elsewhere.
+/// The floor on the factor that narrows the sampling distribution, however many runs other origins have in
+/// flight.
 const WIDTH_FACTOR_MIN: f64 = 0.2;
 
 /// Minimum decayed runs of an origin in a scope, in Q16.16, for it to count as active there.
@@ -81,7 +82,8 @@ impl PosteriorReshaping {
                 others += f64::from(u8::from(!is_own(*origin, reader)));
             }
         }
-        // After a drift the scope still has all its runs, but they are no longer informative.
+        // After a drift the scope's run count still includes the outdated runs, so count only the signals'
+        // current evidence.
         if !reader.context.view.is_stable(scope) {
             let signals = reader.context.view.signals(scope);
             let of_today: f64 = signals.map(|signal| reader.slow(signal, scope).n).sum();
@@ -96,9 +98,9 @@ impl PosteriorReshaping {
         }
     }
 
-    /// Returns the posterior to sample from: it has the same mean, with the scope's own runs weighted more. Evidence
-    /// borrowed from other scopes gets no extra weight, and a scope that borrows samples at full width. That evidence
-    /// may be wrong here, so exploration must continue.
+    /// Returns the posterior to sample from: it has the same mean, but the scope's own runs weigh more.
+    /// Evidence borrowed from other scopes gets no extra weight, and `width_factor` does not apply to a
+    /// posterior that borrows: that evidence may be wrong for this scope, so exploration must continue.
     #[must_use]
     pub fn reshaped(self, posterior: Posterior) -> Posterior {
         let precision = posterior.sd.powi(2).recip();

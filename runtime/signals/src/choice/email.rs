@@ -15,8 +15,9 @@ const CLOSING_WORDS_MAX: usize = 3;
 /// Text beyond this many bytes is left unchanged.
 const BYTES_MAX: usize = 64 * 1024;
 
-/// Removes the headers of a text's e-mails, except the subject and the recipient's name, and the sender's name below
-/// each body. The text that followed that name is marked for [`signatures`].
+/// Removes the headers of the e-mails in a text, except the subject and the recipient's name. Also removes
+/// the sender's name below each body, and marks the text after that name as a signature; see
+/// `signature_ranges`.
 pub fn without_envelope(text: &str) -> Cow<'_, str> {
     let (start, rest) = text.split_at(text.floor_char_boundary(BYTES_MAX));
     if !start.contains("From: ") {
@@ -44,7 +45,7 @@ pub fn without_envelope(text: &str) -> Cow<'_, str> {
     Cow::Owned(kept + rest)
 }
 
-/// Returns the byte ranges of the signatures in a result of [`without_envelope`], or in an excerpt of it.
+/// Returns the byte ranges of the signatures in a result of `strip_envelope`, or in an excerpt of it.
 pub(crate) fn signatures(text: &str) -> impl Iterator<Item = Range<usize>> {
     text.match_indices(SIGNATURE_MARKERS[0]).map(|(start, _)| {
         let length = text[start..].find(SIGNATURE_MARKERS[1]);

@@ -1,11 +1,11 @@
 //! Guards, which are learned warnings that the runtime enforces on tool calls, and the breakers that lift outdated
 //! ones.
 //!
-//! Matching is a pure function of the call and its task. A guard's mode is computed from its signal's state and never
-//! stored, so a guard stops applying as soon as its signal is revoked, quarantined or loses its evidence. A blocking
-//! guard sees no more outcomes and could never be refuted, so it occasionally lets a probe call through ([`Breaker`]).
-//! Probe results are local: they lift the guard on this node, and do not change the signal's evidence. They are not
-//! evidence because they show how a call ended, not how its run scored, and one weight cannot represent both.
+//! Matching is a pure function of the call and its task. A guard's mode is computed from its signal's state
+//! and never stored, so a guard stops applying as soon as its signal is revoked, quarantined or loses its
+//! evidence. A blocking guard sees no more outcomes and could never be refuted, so it occasionally lets a
+//! probe call through ([`Breaker`]). Probe results can lift the guard on this node, but do not change the
+//! signal's evidence: they show how a call ended, whereas evidence measures how a run scored.
 //!
 //! An [outage](crate::choice::outage) is also a guard, against every call of one tool from any task. It may end at any
 //! moment, so it is probed sooner.
@@ -193,10 +193,11 @@ impl GuardBook {
 /// Tracks whether a blocking guard still applies. It blocks while closed (unlike a conventional circuit breaker), lets
 /// single calls through while half-open, and lets all calls through once lifted.
 ///
-/// It blocks for a [cool-down](GuardEntry::cool_down_ms). After that, one in [`PROBE_ONE_IN`] matching calls is a probe, one
-/// at a time. For an outage the next call is a probe, and every call is once the tool has succeeded. A failed probe
-/// closes the breaker for another cool-down. [`PROBES_TO_LIFT`] consecutive successes lift the guard. Its calls then
-/// run, but each is still a probe, so the first failure closes it again.
+/// It blocks for a [cool-down](GuardEntry::cool_down_ms). After that, one in [`PROBE_ONE_IN`] matching calls
+/// is a probe, one at a time. For an outage the next call is a probe, and so is every call once the tool has
+/// succeeded on this node. A failed probe closes the breaker for another cool-down. [`PROBES_TO_LIFT`]
+/// consecutive successes lift the guard. Its calls then run, but each is still a probe, so the first failure
+/// closes the breaker again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Breaker {
     /// The start of the current cool-down, or `None` if it has not blocked a call yet.
@@ -319,13 +320,14 @@ impl Breakers {
         self.by_signal.retain(|signal, _| signals.contains(signal));
     }
 
-    /// Creates the breaker for an outage that is new to this node. Its cool-down starts when the outage was detected.
-    /// If that was long ago, it starts out lifted, so that one unanswered call closes it.
+    /// Creates the breaker for an outage that is new to this node. The cool-down counts from the outage's
+    /// detection. If that was long ago, the breaker starts out lifted: calls run until one goes unanswered.
     fn init_outage(&mut self, entry: &GuardEntry, call: &GuardedCall<'_>) {
         if entry.outage.is_none() || self.by_signal.contains_key(&entry.signal) {
             return;
         }
-        // Another node's clock may be ahead, and so may this node's, if it was adjusted after the process started.
+        // `since` may be in the future: it may come from another node's clock, or this node's clock may have
+        // been adjusted after the process started.
         let since = entry.since.min(call.now);
         let is_old = call.now - since >= COOL_DOWN_MS;
         let breaker = Breaker {

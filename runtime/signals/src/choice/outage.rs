@@ -1,11 +1,12 @@
 //! Outages: bundle tools that have stopped responding. One node detects an outage and replicates it to all nodes of its
 //! tenant.
 //!
-//! Only unanswered calls count: calls that were lost, timed out, or were turned away by a failing server. A rejection
-//! is a response, and concerns only the call's arguments. An outage blocks without proof that this improves runs, so a
-//! false one must be cheap. It expires after an hour or two and does not block a tool that has just responded on this
-//! node, and each node probes with single calls to detect recovery ([`crate::choice::guard::GuardEntry`]). An ordinary
-//! guard, which must prove itself, would be too slow: by the time enough runs have failed, all of them have.
+//! Only unanswered calls count: calls that were lost, timed out, or were turned away by a failing server. A
+//! rejection is a response, and concerns only the call's arguments. An outage blocks calls without proof that
+//! this improves runs, so a false alarm must be cheap. It expires after an hour or two and does not block a
+//! tool that has just responded on this node, and each node probes with single calls to detect recovery
+//! ([`crate::choice::guard::GuardEntry`]). An ordinary guard needs evidence first and would be too slow: by
+//! the time enough runs have failed, all runs have.
 
 use std::collections::BTreeMap;
 
@@ -49,8 +50,8 @@ impl Outage {
         }
     }
 
-    /// Parses the outage from a signal. Returns `None` unless the signal has exactly the runtime's encoding, because
-    /// each variant would be another signal and block the tool again.
+    /// Parses the outage from a signal. Returns `None` unless the signal has exactly the runtime's encoding,
+    /// because each alternative encoding would be a separate signal that blocks the tool again.
     pub fn from_signal(signal: &Signal) -> Option<Self> {
         let outage: Self = match &signal.body {
             SignalBody::Action { schema, args } if schema == OUTAGE_SCHEMA => {

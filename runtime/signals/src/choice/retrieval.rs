@@ -82,8 +82,8 @@ impl SignalIndex {
         }
     }
 
-    /// Adds or updates a signal, retaining its tasks and embeddings. It is visible to a task if its author's claim or
-    /// one of `others` is.
+    /// Adds or updates a signal, retaining its tasks and embeddings. The signal is visible to a task if its
+    /// author's claim or one of `other_claims` is.
     pub fn insert(&mut self, signal: &Arc<Signal>, other_claims: Box<[(FactOrigin, Visibility)]>) {
         if self.is_up_to_date(signal, &other_claims) {
             return;
@@ -144,7 +144,7 @@ impl SignalIndex {
         });
     }
 
-    /// Returns whether this very signal is indexed, with the same other claims.
+    /// Returns whether this same `Arc` is indexed, with `others` as its other claims.
     pub fn is_up_to_date(&self, signal: &Arc<Signal>, others: &[(FactOrigin, Visibility)]) -> bool {
         self.entry(signal)
             .is_some_and(|entry| Arc::ptr_eq(&entry.signal, signal) && *entry.other_claims == *others)

@@ -8,10 +8,10 @@
 //! Only the work that the checks accept has to be good enough, since rejected work goes to the next model and harms no
 //! job. So the share of bad work that the checks catch is learned too, from the rejected runs among all failed ones.
 //!
-//! Cost is recorded in tokens, which are facts, while prices are local to each node. Token counts are stored in cells
-//! whose IDs derive from the signal's ([`SignalId::measure`]). They decay, merge and replicate like other evidence, but
-//! are never read as signals. Two more sums in each cell would cost memory for every signal, and costs in dollars would
-//! be useless to nodes with other prices.
+//! Cost is recorded in tokens, because prices are local to each node. Token counts are stored in cells whose
+//! IDs derive from the signal's ([`SignalId::measure`]). They decay, merge and replicate like other evidence,
+//! but are never read as signals. They are not fields of every cell, because that would cost memory for every
+//! signal.
 
 use anthill_contracts::id::{ModelName, ScopePath, SignalId};
 use anthill_contracts::knowledge::recall::RunTokenUsage;
@@ -82,8 +82,8 @@ pub fn is_choice(body: &SignalBody) -> bool {
     matches!(body, SignalBody::Action { schema, .. } if schema == MODEL_CHOICE_SCHEMA)
 }
 
-/// Whether token usage is measured for runs that follow this signal. It is for the choices that determine a run's cost:
-/// its model and its plan's shape.
+/// Whether token usage is measured for runs that follow this signal. True for the choices that determine a
+/// run's cost: its model and its plan's shape.
 pub fn is_measured(body: &SignalBody) -> bool {
     matches!(body, SignalBody::Action { schema, .. } if schema == MODEL_CHOICE_SCHEMA || schema == PLAN_SHAPE_SCHEMA)
 }
@@ -197,7 +197,7 @@ pub struct ModelCandidate {
     pub tokens: Option<ExpectedTokenUsage>,
     /// The model's price. A model without one counts as free.
     pub price: Option<Price>,
-    /// Whether the model is excluded, because its work on the task or that of a larger model was rejected.
+    /// Whether the model is excluded, because checks rejected work on this task by it or by a larger model.
     pub is_excluded: bool,
 }
 
@@ -232,9 +232,10 @@ pub struct RoutingDecision {
     pub estimates: Vec<ModelEstimate>,
 }
 
-/// Chooses among `candidates`, which are ordered from small to large. Among the models whose accepted work is sampled
-/// to reach `quality_min`, it picks the one with the lowest cost per success, including escalation. If none qualifies,
-/// it picks the most successful. Ties go to the earlier model. Returns `None` if all are excluded.
+/// Chooses among `candidates`, which are ordered from small to large. A model qualifies if the sampled
+/// success rate of its accepted work reaches `quality_min`. Picks the qualifying model with the lowest cost
+/// per success, including escalation, or the most successful model if none qualifies. Ties go to the earlier
+/// model. Returns `None` if all are excluded.
 pub fn decide(
     lot: impl Into<SamplingSeed>,
     kind: &RoutingContext,
@@ -266,9 +267,9 @@ pub fn decide(
 
 /// Samples each candidate's success rate.
 ///
-/// After a rejection on this task, it uses the mean instead. The remaining models are many and expensive, and the
-/// luckiest sample is a poor guide to the best: on recorded outcomes of real models, sampling here too made a result
-/// cost 5 % more.
+/// After a rejection on this task, uses the posterior mean instead of a sample. The remaining models are many
+/// and expensive, and the luckiest sample is a poor guide to the best one: on recorded outcomes of real
+/// models, sampling in this case raised the cost per result by 5 %.
 ///
 /// The list is ordered by size, so an untried model is interpolated between its neighbors. A fleet without evidence
 /// thus tries the ends of the list, not all of it.

@@ -28,8 +28,8 @@ pub const SIGNAL_BYTES_MAX: usize = 1024;
 /// Maximum length of a word in an excerpt, in bytes.
 const WORD_BYTES_MAX: usize = 512;
 
-/// The number of bytes beyond an excerpt that are redacted with it, because truncation could hide a secret from the
-/// rules.
+/// The number of bytes past the end of an excerpt that redaction also reads, so that it recognizes a secret
+/// that the truncation would split.
 const LOOKAHEAD_BYTES: usize = 256;
 
 /// The number of bytes at the end of a long task that are redacted together. It is enough for a private key with its
@@ -42,7 +42,7 @@ const ELISION_MARKERS: [&str; 2] = [" […", "] "];
 /// The delimiters of prompt sections and code blocks.
 const DELIMITERS: &[&str] = &["<<<", ">>>", "```", "~~~"];
 
-/// The delimiters that prompts use. Only these are rejected, because a lesson may contain a code block.
+/// The delimiters that prompts use. Validation rejects only these, because a lesson may contain a code block.
 const PROMPT_DELIMITERS: &[&str] = &["<<<", ">>>"];
 
 /// The tags with which models and servers mark chat roles.
@@ -357,11 +357,11 @@ pub fn clean_lesson(text: &str) -> Result<String, InvalidSignal> {
     }
 }
 
-/// The prefix of a verdict's lesson from a private job. A lesson's tasks are replicated with it, so its text must
-/// differ from that of a shared lesson.
+/// The prefix of a lesson from a verdict on a private job. It gives the lesson a different ID from a shared
+/// lesson with the same text, whose tasks are replicated with it.
 pub const PRIVATE_PREFIX: &str = "Private: ";
 
-/// Returns the right answer that a lesson states, if it is such a lesson.
+/// Returns the right answer that a lesson states, if any.
 pub fn answer_of(lesson: &str) -> Option<&str> {
     let lesson = lesson.strip_prefix(PRIVATE_PREFIX).unwrap_or(lesson);
     lesson.strip_prefix(ANSWER_PREFIX)
@@ -449,8 +449,8 @@ fn check_injection(text: &str) -> Result<(), InvalidSignal> {
     takeover.map_or(Ok(()), |phrase| Err(InvalidSignal::PromptInjection { phrase }))
 }
 
-/// Whether a text contains a marker. A tag's name must end with the marker or with a known suffix, so
-/// `<systemProperties>` does not match `<system`.
+/// Whether a text contains a marker. If the marker opens a tag, the tag's name must end there or continue
+/// with a known suffix, so `<systemProperties>` does not match `<system`.
 fn has_marker(text: &str, mark: &str) -> bool {
     let is_open_tag = mark.starts_with('<') && mark.ends_with(char::is_alphabetic);
     text.split(mark).skip(1).any(|rest| {

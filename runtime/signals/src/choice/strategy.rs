@@ -1,14 +1,16 @@
 //! Samples the success rate of each strategy that a bundle lists. A run uses the strategy with the largest sample.
 //!
-//! Strategies are mutually exclusive, and the one that a task gets depends only on its kind and on chance. Within a
-//! kind their raw outcomes are therefore comparable, and each strategy is sampled from its own results there (Thompson
-//! 1933). The other kinds form a prior worth two runs, in which each kind has equal weight regardless of its run count.
-//! A strategy runs most in the kinds that it suits, so its mean over all runs would reflect only these.
+//! Strategies are mutually exclusive, and the one that a task gets depends only on its kind and on chance.
+//! Within a kind their raw outcomes are therefore comparable, and each strategy is sampled from its own
+//! results in that kind (Thompson 1933). The other kinds form a prior worth two runs, in which each kind has
+//! equal weight regardless of its run count. A mean over all runs would be biased, because a strategy runs
+//! most in the kinds that it suits.
 //!
-//! Strategies are not sampled by their gain, as advice is. A gain is measured against a baseline that moves while
-//! strategies are tried, and for an atypical kind the other kinds would outweigh its own runs for a long time. On
-//! recorded outcomes of real models, that lost a tenth more successes than ignoring the other kinds. The prior's weight
-//! is not learned either: doing so wins if the kinds are alike, but loses that gain if one is not.
+//! Unlike advice, strategies are not sampled by their gain. A gain is measured against a baseline that moves
+//! while strategies are tried, and for an atypical kind the other kinds would outweigh its own runs for a
+//! long time. On recorded outcomes of real models, sampling by gain lost a tenth more successes than ignoring
+//! the other kinds. The prior's weight is not learned either: that helps if the kinds are alike, but the
+//! benefit is lost if one kind differs.
 
 use std::f64::consts::FRAC_PI_2;
 

@@ -5,18 +5,20 @@
 //! rest of the batch, as it would with one length for the whole batch. A self-describing format would take twice the
 //! bytes.
 //!
-//! Different releases can run side by side without losing each other's facts. Kinds 1 to 6 are frozen: every release
-//! treats trailing bytes or an unknown variant in them as corruption. A later release adds information as a new kind
-//! with a matching key. It must not append fields to a known kind, because an older node would forward the value
-//! without them under the same stamp, and a newer node would treat the two values as equivocation.
+//! Different releases can run side by side without losing each other's facts. Kinds 1 to 6 are frozen: every
+//! release treats trailing bytes or an unknown variant in them as corruption. A later release adds
+//! information as a new kind with a matching key. It must not append fields to a known kind: an older node
+//! would forward the value without them under the same stamp, and a newer node would take the two values for
+//! equivocation (two values under one stamp).
 //!
 //! Kinds 7 to 254 permanently share one form ([`ExtensionFact`](crate::facts::fact::ExtensionFact)), which does not refer to the
 //! header's indexes. An older release merges, stores and forwards such facts unread, and can read them from its rows
 //! after an upgrade. Their content is validated when it is read, never when it arrives, so that all releases hold the
 //! same facts.
 //!
-//! Versions from [`VERSION_END`] on are a different format. Versions below [`WIDE_TENANT_VERSION`] use 32-bit tenant numbers. Such
-//! facts are still read, and [`crate::facts::legacy_tenants`] gives them their full numbers.
+//! Versions from [`VERSION_END`] on are an incompatible format. Versions below [`WIDE_TENANT_VERSION`] use
+//! 32-bit tenant numbers. Facts with such numbers are still read, and [`crate::facts::legacy_tenants`]
+//! expands them to full numbers.
 //!
 //! ```text
 //! batch    = version:u8, time:number, writers, scopes, bundles, signals, value*
@@ -196,8 +198,8 @@ pub fn decode_row(key: &[u8], value: &[u8]) -> Result<Fact, FactDecodeError> {
     Ok(fact)
 }
 
-/// Checks that the origin at the end of a row's key equals `origin`. Keys from older releases lack it, so that the last
-/// origin to write an entry overwrote the rows of the others.
+/// Checks that the origin at the end of a row's key equals `origin`. Keys from older releases have no origin:
+/// all origins shared one row per entry.
 fn check_key_origin(key: &mut ByteReader<'_>, origin: FactOrigin) -> Result<FactOrigin, FactDecodeError> {
     if key.is_empty() || key.origin()? == origin {
         return Ok(origin);

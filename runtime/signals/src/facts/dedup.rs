@@ -1,4 +1,5 @@
-//! Content-addressed signal IDs. Case and punctuation count, because a correction may change nothing else.
+//! Content-addressed signal IDs. Case and punctuation affect an ID, because a corrected lesson may differ
+//! only in those.
 //!
 //! Up to knowledge format 3, a lesson's ID was the hash of its [`canonical_text`]. Such IDs remain valid.
 

@@ -1,5 +1,5 @@
-//! The port through which nodes exchange facts. A bare replica and a node's knowledge base both implement it, so remote
-//! facts pass one admission step, and are counted and stored like local ones.
+//! The port through which nodes exchange facts. A bare replica and a node's knowledge base both implement it.
+//! Remote facts thus pass through a single admission step, and are counted and stored like local ones.
 
 use std::collections::BTreeSet;
 

@@ -110,8 +110,8 @@ impl EvidenceSums {
         }
     }
 
-    /// Adds one run, with values in Q16.16. A debiased outcome may be outside the range from 0 to 1, so the sum of
-    /// outcomes is clamped between zero and the number of runs.
+    /// Returns the sums with one run added, whose values are in Q16.16. A debiased outcome may be outside the
+    /// range from 0 to 1, so the sum of outcomes is clamped between zero and the number of runs.
     #[must_use]
     pub fn with_run(self, y: i64, adv: i64) -> Self {
         let n = self.n.saturating_add(1 << 16);
@@ -153,7 +153,8 @@ impl EvidenceSums {
         Self { n, y, adv }
     }
 
-    /// Subtracts some of the runs. Returns zero sums if a regime change has already discounted them to fewer runs.
+    /// Subtracts `runs`. Returns zero sums if no runs remain, as when a regime change has already discounted
+    /// these sums below `runs`.
     #[must_use]
     pub fn without(self, runs: Self) -> Self {
         match self.n.saturating_sub(runs.n) {
@@ -170,7 +171,6 @@ impl EvidenceSums {
 /// One origin's evidence for a signal, as sums that are decayed to the time `at`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct EvidenceCell {
-    /// The stamp of this value.
     pub stamp: Stamp,
     /// The Unix time to which the sums are decayed, in milliseconds.
     pub at: u64,
@@ -197,7 +197,6 @@ pub struct EvidenceCell {
 /// One origin's evidence for a whole scope, and its regime votes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ScopeCell {
-    /// The stamp of this value.
     pub stamp: Stamp,
     /// The Unix time to which the sums are decayed, in milliseconds.
     pub at: u64,
@@ -219,15 +218,17 @@ pub const VOTES_MAX: usize = 8;
 
 /// Whether an entry of this age has expired: nothing is left of any evidence after `HALF_LIVES_MAX` half-lives.
 ///
-/// Expiry depends only on age, because a later value of an entry must never expire before an earlier one. A node that
-/// missed the later value would retain the earlier one, and send it back to nodes that had dropped both. The run count
-/// cannot decide, since a later value may have fewer runs after a drift or a crash.
+/// Expiry depends only on age, because a later value of an entry must never expire before an earlier one.
+/// Otherwise a node that missed the later value would retain the earlier one, and send it back to nodes that
+/// had dropped both. The run count is not a usable criterion, since a later value may have fewer runs after a
+/// drift or a crash.
 const fn is_expired_age(age_ms: u64, params: &Params) -> bool {
     fixed::is_expired(age_ms, params.slow_half_life_ms)
 }
 
 impl EvidenceCell {
-    /// Whether the cell has expired. Every node then drops it, and reads it as empty until it does.
+    /// Whether the cell has expired. Every node eventually drops an expired cell, and reads it as empty until
+    /// then.
     pub const fn is_expired(&self, now: u64, params: &Params) -> bool {
         is_expired_age(now.saturating_sub(self.at), params)
     }
@@ -276,7 +277,8 @@ impl EvidenceCell {
 }
 
 impl ScopeCell {
-    /// Whether the cell has expired. Every node then drops it, and reads it as empty until it does.
+    /// Whether the cell has expired. Every node eventually drops an expired cell, and reads it as empty until
+    /// then.
     pub const fn is_expired(&self, now: u64, params: &Params) -> bool {
         is_expired_age(now.saturating_sub(self.at), params)
     }
@@ -358,7 +360,6 @@ pub enum TombstoneReason {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Tombstone {
     pub target: TombstoneTarget,
-    /// The reason for the tombstone.
     pub why: TombstoneReason,
     /// The origin that wrote it.
     pub by: FactOrigin,
@@ -380,7 +381,6 @@ pub struct Alias {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OriginStream {
     pub origin: FactOrigin,
-    /// The incarnation.
     pub inc: u32,
 }
 
@@ -388,7 +388,7 @@ pub struct OriginStream {
 /// origin's writes. For immutable facts, both refer to the first writer.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Fact {
-    /// An origin's claim of a signal.
+    /// A signal as published by one origin (a claim). Several origins may claim the same signal.
     Signal {
         stamp: Stamp,
         /// The signal. Its author is the fact's origin.

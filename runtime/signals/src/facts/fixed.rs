@@ -108,7 +108,8 @@ impl Decay {
     }
 }
 
-/// Interpolates the drop of the factor at `rest / whole` of the way from one table step to the next.
+/// Returns how much the factor drops over the fraction `rest / whole` of a table step, by linear
+/// interpolation.
 #[expect(
     clippy::cast_possible_truncation,
     reason = "a step below 64, and a part of a difference of factors"

@@ -1,8 +1,8 @@
 //! Migration of the legacy 32-bit tenant numbers in older releases' facts to full numbers.
 //!
-//! A legacy number is the low 32 bits of the full one, so it is resolved against the names of the node's tenants. If
-//! two names match, neither gets the facts, which stay stored but are read for no tenant. A tenant does not simply get
-//! the facts that match its name on request, because a colliding name can be found in minutes.
+//! A legacy number is the low 32 bits of the full one, so it is resolved against the names of the node's
+//! tenants. If two names match, neither tenant gets the facts, which stay stored but unused. Facts are not
+//! resolved on demand for any name that matches, because a colliding name can be found in minutes.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,10 @@
 //! Lineage: the derivation graph of signals, and the tombstones that a revocation needs.
 //!
-//! A signal lists its parents. Revoking a source, a tenant or a signal must also revoke everything derived from it.
-//! This module computes the tombstones, and the caller writes them. Revocation only adds tombstones, so it commutes
-//! with all other writes, and a descendant that arrives later is found by the next maintenance pass. There are no
-//! tombstones on sources, because every replica would have to resolve them identically before it could merge.
+//! A signal lists its parents. Revoking a source, a tenant or a signal must also revoke everything derived
+//! from it. This module computes the tombstones, and the caller writes them. Revocation only adds tombstones,
+//! so it commutes with all other writes, and a descendant that arrives later is found by the next maintenance
+//! pass. A tombstone cannot target a source, because every replica would have to resolve the source to the
+//! same signals before it could merge.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +23,7 @@ pub enum Revocation {
     Signals(Vec<SignalId>),
     /// Everything that came from a source.
     Source(String),
-    /// Everything of a tenant.
+    /// Everything that a tenant has written.
     Tenant(u128),
     /// Everything that a node has written, including its evidence.
     Node {
@@ -96,8 +97,9 @@ pub fn tombstones_for(
     let named: BTreeSet<TombstoneTarget> = match what {
         Revocation::Tenant(tenant) => BTreeSet::from([TombstoneTarget::Tenant(*tenant)]),
         Revocation::Node { node, tenant } => {
-            // The node's tombstone already covers the signals that only it claimed. Without tombstones of their own,
-            // other nodes can claim them again, as for a bundle's lessons.
+            // The node's tombstone already covers the signals that only this node claimed. They get no
+            // tombstones of their own, so other nodes can still claim them, for example as a bundle's
+            // lessons.
             if why != TombstoneReason::Erasure {
                 for fallen in roots(replica, what) {
                     signals.remove(&fallen);

@@ -83,7 +83,7 @@ pub fn add_mask_patterns(masks: Vec<MaskPattern>) {
     }
 }
 
-/// Returns the byte range of the whole text to mask for a candidate, if any.
+/// Returns the byte range to mask for a candidate, if any, as offsets into the whole text.
 type Locate = fn(&RedactionCandidate<'_>) -> Option<Range<usize>>;
 
 struct RedactionRule {

@@ -46,8 +46,8 @@ mod log;
 mod merge;
 pub mod notes;
 
-/// A version vector. For each stream, the replica has every write up to this sequence number, or has seen it
-/// superseded.
+/// A version vector: for each stream, the sequence number up to which the replica has every write or has seen
+/// it superseded.
 pub type VersionVector = BTreeMap<OriginStream, u64>;
 
 /// Bounds for ranges of signal IDs.
@@ -230,7 +230,8 @@ impl Replica {
         cells.map(|(_, cell)| u64::from(cell.total)).sum()
     }
 
-    /// Whether a signal is revoked: a tombstone covers it, or every origin that has claimed it.
+    /// Whether a signal is revoked: either the signal has a tombstone, or every origin that claimed it is
+    /// revoked.
     pub fn is_signal_revoked(&self, signal: SignalId) -> bool {
         if self.tombstones.is_empty() {
             return false;
@@ -272,7 +273,7 @@ impl Replica {
         signals.filter(|signal| self.has_claim(signal))
     }
 
-    /// Returns whether a current claim exists in the version being read.
+    /// Returns whether a claim that exists now also existed in the version being read.
     fn has_claim(&self, signal: &Signal) -> bool {
         let subject = || UndoSubject::Signal(ScopeId::tree_of(&signal.scope), signal.id, signal.author);
         self.history.previous_value(subject).is_none()
@@ -494,8 +495,8 @@ impl Replica {
         log.proof(fact.stamp().seq, self.item(fact)?)
     }
 
-    /// Stores a fact's proof for as long as the fact. Returns whether the replica has exactly this fact. A parked fact
-    /// gets the proof too, but does not count as stored yet.
+    /// Stores a fact's proof, which is kept as long as the fact is. Returns whether the replica has exactly
+    /// this fact. A parked fact gets the proof too, but does not count as stored yet.
     pub fn store_proof(&mut self, fact: &Fact, proof: Proof) -> bool {
         let place = (fact.at(), fact.stream(), fact.stamp().seq);
         let waiting = self.parked.get_mut(&place);
@@ -592,7 +593,8 @@ impl Replica {
     }
 }
 
-/// Joins several origins' tombstones on one target. It takes the maximum of each part, so their order does not matter.
+/// Joins several origins' tombstones on one target. Takes the maximum of each field, so the order of the
+/// tombstones does not matter.
 fn join(claims: &OriginRegisters<(Stamp, Tombstone)>) -> Option<Tombstone> {
     let tombs = || claims.all().iter().map(|(_, (_, tomb))| tomb);
     let latest = tombs().max_by_key(|tomb| (tomb.at, tomb.by))?;
@@ -705,8 +707,9 @@ impl Replica {
         })
     }
 
-    /// Returns the sequence number before `seq` in a stream that this node writes. It is `seq - 1` unless a restart
-    /// skipped numbers in between. An overwritten write still counts, because the later write may yet be lost.
+    /// Returns the sequence number before `seq` in a stream that this node writes. It is `seq - 1` unless a
+    /// restart skipped numbers in between. It may be the number of a write that was since overwritten,
+    /// because the overwriting write may yet be lost.
     pub fn previous_seq(&self, stream: OriginStream, seq: u64) -> u64 {
         match self.logs.find(stream).map(|log| log.last_gap) {
             Some((before, behind)) if behind == seq => before,

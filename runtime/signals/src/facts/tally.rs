@@ -1,8 +1,8 @@
 //! Tallies: one origin's exact counts of the scored runs in one scope, by group and period.
 //!
-//! A tally is an extension fact, which older releases forward unread. Its scores are only reported, and are never
-//! evidence for a choice. Its periods start as minutes and are merged as it grows, so that a first trial shows a curve
-//! and a month still fits in one fact.
+//! A tally is an extension fact, which older releases forward unread. Its scores appear only in reports, and
+//! are never evidence for a choice. Its periods start at one minute and are merged into longer ones as it
+//! grows, so that a short first trial already shows a curve and a month still fits in one fact.
 
 use std::collections::BTreeMap;
 
@@ -63,7 +63,8 @@ pub struct ScoredRun {
 /// One origin's scored runs in one scope, by period.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunTally {
-    /// The time of the first outcome. Earlier ones were never added, so they must not be subtracted.
+    /// The time of the first counted outcome. Earlier outcomes were never added, so they must not be
+    /// subtracted.
     pub since: u64,
     pub period_ms: u64,
     /// The sums by the start of their period.
@@ -144,8 +145,8 @@ impl RunTally {
         }
     }
 
-    /// Subtracts the runs of another tally. If `part` is older than this one, skips its periods that may contain runs
-    /// that were never added here.
+    /// Subtracts the runs of `part`. If `part` started before this tally, skips its periods that start before
+    /// `since`, because their runs may never have been added here.
     pub fn subtract(&mut self, part: &Self) {
         let first = if part.since < self.since { self.since } else { 0 };
         for (start, sums) in part.periods.range(first..) {

@@ -58,8 +58,8 @@ impl Audience<'_> {
         self.may_access(replica, fact, |_| true)
     }
 
-    /// Whether a node that serves `tenants` may send a fact to this audience. Only a signal's own tenant decides
-    /// whether it has helped, so other nodes forward signals that have already left it.
+    /// Whether a node that serves `tenants` may send a fact to this audience. Only the nodes of a signal's
+    /// own tenant check that it has helped. Other nodes forward it without that check.
     pub fn may_be_sent(&self, replica: &Replica, fact: &Fact, tenants: &BTreeSet<u128>) -> bool {
         self.may_access(replica, fact, |signal| {
             let has_left = !tenants.contains(&signal.author.tenant);
@@ -84,8 +84,8 @@ impl Audience<'_> {
         }
     }
 
-    /// Whether a fact is shared with the audience. `leaves` decides whether a signal that is shared beyond its tenant
-    /// may leave it yet.
+    /// Whether a fact is shared with the audience. For a signal that is shared beyond its tenant, `leaves`
+    /// decides whether it may already leave the tenant.
     fn may_access(&self, replica: &Replica, fact: &Fact, leaves: impl Fn(&Signal) -> bool) -> bool {
         let origin = fact.origin();
         let reaches =

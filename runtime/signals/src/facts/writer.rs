@@ -18,9 +18,10 @@ const START_BITS: u32 = 20;
 
 /// Returns the sequence number from which a node continues if it starts at `now`.
 ///
-/// Peers may have writes that the node has lost in a crash or by restoring a backup. Continuing from its stored
-/// counter, it would write different values under stamps that they know, which is equivocation. A new incarnation on
-/// each start would also prevent that, but would fill every node's version vector with streams.
+/// Peers may have writes that the node has lost in a crash or by restoring a backup. If the node continued
+/// from its stored counter, it would write different values under stamps that peers already know, which is
+/// equivocation. A new incarnation on each start would also prevent that, but would fill every node's version
+/// vector with streams.
 pub const fn seq_at_start(now: u64) -> u64 {
     now.saturating_mul(1 << START_BITS)
 }

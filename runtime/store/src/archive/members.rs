@@ -12,7 +12,8 @@ use zip::{CompressionMethod, ZipReadOptions};
 use super::sparse::SparseAttributes;
 use super::{MemberKind, TAR_BLOCK_BYTES, invalid, invalid_name, tree};
 
-/// Maximum bytes between two files of a tar archive: long names and other attributes, which the `tar` crate holds in memory.
+/// Maximum number of bytes between two files of a tar archive. They are long names and other attributes,
+/// which the `tar` crate holds in memory.
 pub(super) const ATTRIBUTES_BYTES_MAX: u64 = 64 * 1024;
 
 /// Maximum total padding after the tar archives in a gzip stream, in bytes. `tar` pads to a whole record, 10 KiB by

@@ -99,7 +99,7 @@ impl MemberTree {
             MemberKind::HardLink(target) => {
                 let target = normalized(&target).ok();
                 match target.as_ref().and_then(|target| self.nodes.get(target)) {
-                    // `tar` writes a link to itself for a file that its arguments name twice.
+                    // `tar` writes a hard link from a file to itself if its arguments name the file twice.
                     Some(_) if target.as_ref() == Some(&name) => return Ok(()),
                     Some(MemberNode::Directory) | None => MemberNode::Leaf(Err(DANGLING_HARD_LINK)),
                     Some(node) => node.clone(),

@@ -22,8 +22,8 @@ pub use verifier::ChainVerifier;
 /// Maximum number of entries in a chain. It is enforced only periodically.
 pub const ENTRIES_MAX: u32 = 100_000;
 
-/// Number of appends between two checks of the cap. A check scans all entries of a tenant, and delays the change being
-/// audited.
+/// Number of appends between two checks of `ENTRIES_MAX`. A check scans all entries of a tenant, and delays
+/// the change being audited.
 pub const CAP_CHECK_INTERVAL: i64 = 1_000;
 
 /// An audit entry in its stored form. Any field may have been tampered with.

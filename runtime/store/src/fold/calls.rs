@@ -12,7 +12,8 @@ use super::{JobFold, ProjectionDelta};
 /// The parts of a call's row that its ledger entry lacks.
 #[derive(Debug, Clone)]
 pub(super) struct CallMetadata {
-    /// Label and role at the first decision. A later change to the task does not rewrite its calls.
+    /// The task's label and role when the call was first decided. A later change to the task does not rewrite
+    /// its calls.
     label: Option<String>,
     role: Option<String>,
     at: Timestamp,
@@ -60,7 +61,8 @@ impl JobFold {
         (0..self.calls.len()).filter_map(|position| self.call(position))
     }
 
-    /// Returns a task's role: that of its plan node, or for a compensation that of the tool it calls.
+    /// Returns a task's role: its plan node's role or, for a compensation task, the role of the tool that it
+    /// calls.
     pub(super) fn role_of(&self, task_id: TaskId) -> Option<String> {
         if let Some((_, node)) = self.state.node_of(task_id) {
             return node.role.clone();

@@ -1,4 +1,4 @@
-//! Delays model replies from entering the answer cache until they are known not to have been rejected.
+//! Keeps model replies out of the answer cache until it is known that they were not rejected.
 
 use std::collections::HashMap;
 
@@ -19,7 +19,8 @@ struct RoundReplies {
 }
 
 impl PendingReplies {
-    /// Records a step and its cache entry. Returns the earlier entries that this step shows to be safe to cache.
+    /// Records a step and its cache entry. Returns the earlier entries that are now known to be safe to
+    /// cache.
     pub(super) fn on_step(
         &mut self,
         task_id: TaskId,
@@ -28,7 +29,8 @@ impl PendingReplies {
     ) -> Vec<MemoEntry> {
         let key = (task_id, step.phase);
         let earlier = self.0.remove(&key).filter(|earlier| earlier.round == step.round);
-        // A reply is followed by its tool calls. A final answer is followed by another request only if it was rejected.
+        // A tool call shows that the previous reply was accepted. Another model request shows that it was
+        // rejected, so its entries are dropped.
         let mut kept = match (earlier, &step.kind) {
             (Some(earlier), _) if earlier.is_from_program => Some(earlier),
             (Some(earlier), StepKind::Tool { tool, .. }) if tool == POST_ARTIFACT => Some(earlier),

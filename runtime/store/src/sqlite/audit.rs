@@ -1,7 +1,7 @@
 //! The journal audit: verifies every hash chain from its first frame to its head, and every blob that it references.
 //!
-//! It cannot detect that a journal was truncated *together with* its lease row by an attacker who can compute the seal.
-//! Only a head stored elsewhere reveals that.
+//! It cannot detect that a journal was truncated *together with* its lease row by an attacker who can compute
+//! the row's seal. That would take a copy of the head that is stored elsewhere.
 
 use std::collections::HashSet;
 use std::ops::ControlFlow;
@@ -174,7 +174,7 @@ impl JournalAuditor<'_> {
         Ok(())
     }
 
-    /// Verifies a chain of blobs backwards, up to the first that is already verified.
+    /// Verifies a chain of blobs from `last` backwards, and stops at the first blob that is already verified.
     fn check_blob_chain(&mut self, last: Digest) -> Result<(), StoreError> {
         let mut read = Vec::new();
         let mut link = Some(last);

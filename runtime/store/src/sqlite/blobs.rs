@@ -65,7 +65,8 @@ enum BlobPayload {
     InFile(BlobFileGuard),
 }
 
-/// A guard that prevents a blob's file from being removed while a clone exists outside the [`BlobFolder`].
+/// A guard that prevents a blob's file from being removed while a clone of the guard exists outside the
+/// [`BlobFolder`].
 pub(crate) type BlobFileGuard = Arc<()>;
 
 impl PreparedBlob {
@@ -109,7 +110,8 @@ pub(crate) struct BlobFolder {
     guards: Mutex<BTreeMap<Digest, BlobFileGuard>>,
     /// Cache of compressed blobs that many jobs share.
     shared: Mutex<BTreeMap<Digest, PreparedBlob>>,
-    /// Whether the store is closed, so that another may now own the directory. Changes only while `guards` is locked.
+    /// Whether the store is closed, in which case another store may own the directory. Changes only while
+    /// `guards` is locked.
     is_closed: AtomicBool,
 }
 

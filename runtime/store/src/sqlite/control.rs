@@ -1,8 +1,8 @@
 //! The control store in its own `SQLite` file: small daemon records, such as API keys and the idempotency keys of jobs.
 //!
-//! CLI commands write to it alongside a running daemon, and `SQLite` arbitrates between them: a single statement checks
-//! a row's version and replaces the row. So no process has exclusive access, and the data directory's lock is not
-//! involved. One connection behind a mutex is enough for a few writes per second.
+//! CLI commands write to it alongside a running daemon, and `SQLite` serializes their writes: a single
+//! statement checks a row's version and replaces the row. So no process has exclusive access, and the data
+//! directory's lock is not involved. One connection behind a mutex is enough for a few writes per second.
 //!
 //! Every row has a hash. A row that does not match its hash is reported as corrupt, and is listed without its value.
 //! After a failed write, the file is reopened before any other operation. A deleted file is recreated from the open

@@ -1,9 +1,10 @@
 //! Atomic creation of a database, which is built under a temporary name and then renamed.
 //!
-//! `SQLite` syncs each step of setting up a new file's log and tables: seven syncs for each of four files, all of which
-//! would delay the first start. Here there is one sync, before the rename. A power failure therefore leaves either no
-//! database or a complete one, and at most a temporary file that the next start discards. The file is not built in
-//! place without syncs, because what a power failure left would be indistinguishable from a corrupt database.
+//! `SQLite` syncs each step of setting up a new file's log and tables. That is seven syncs for each of four
+//! files, which would delay the first start. This module syncs once, before the rename. A power failure
+//! therefore leaves either no database or a complete one, and at most a temporary file that the next start
+//! discards. The file is not built in place without syncs, because a partial file left by a power failure
+//! would be indistinguishable from a corrupt database.
 
 use std::fs::{self, File};
 use std::io;

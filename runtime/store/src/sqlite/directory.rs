@@ -91,7 +91,8 @@ impl AllLocks {
         })
     }
 
-    /// Durably records in the lock files which databases exist now, so that only these can later be reported as lost.
+    /// Durably records in the lock files which databases currently exist, so that only those can later be
+    /// reported as lost.
     pub(crate) fn record_databases(&mut self) -> Result<(), StoreError> {
         for (claim, file) in [
             (&mut self.journal, JOURNAL_FILE),

@@ -65,7 +65,8 @@ fn read_page(reader: &StoreReader, job_id: JobId, from_seq: u64) -> Result<Expor
         for digest in reading.referenced_blobs(&frame.events, &tx)? {
             match reader.blob(digest) {
                 Ok(blob) => blobs.push(blob),
-                // The copy lacks the same blob as the original, and an audit reports it in both.
+                // Skip a missing blob. The copy then lacks it as the original does, and an audit reports it
+                // in both.
                 Err(StoreError::NoBlob { .. }) => {}
                 Err(error) => return Err(error),
             }

@@ -135,8 +135,9 @@ pub(crate) fn job_bytes(conn: &Connection, job_no: i64) -> rusqlite::Result<u64>
     conn.prepare_cached(sql)?.query_row([job_no], |row| row.get(0))
 }
 
-/// Updates the row if its epoch and last sequence number still equal `before`, and adds `bytes` to the job's size.
-/// Returns `false` otherwise. This is the fence of last resort, inside the transaction that writes the frames.
+/// Updates the row if its epoch and last sequence number still equal `before`, and adds `bytes` to the job's
+/// size. Returns `false` otherwise. This is the final fencing check, inside the transaction that writes the
+/// frames.
 pub(crate) fn update(
     conn: &Connection,
     lease: &LeaseRow,

@@ -34,7 +34,7 @@ use crate::tail::{AppendedFrame, TailCache};
 /// transaction.
 const ROUND_FRAMES_MAX: u64 = 20_000;
 
-/// Number of pending frames at which the projector stops lingering.
+/// Number of pending frames at which the projector stops waiting for more and starts a round.
 const EAGER_FRAMES: u64 = 10_000;
 
 /// Soft limit on the memory of buffered frames: the frame that crosses it is still buffered. At half of this limit, the
@@ -51,8 +51,8 @@ const CACHED_JOBS_MAX: usize = 1_024;
 /// Minimum time for which an unused fold stays cached.
 const CACHE_IDLE_MIN: Duration = Duration::from_secs(5);
 
-/// Idle time allowed to a cached fold for each task of its job. Larger jobs stay cached longer, because they take
-/// longer to fold again.
+/// The time for which an unused fold stays cached, per task of its job. Larger jobs stay cached longer,
+/// because they take longer to fold again.
 const CACHE_IDLE_PER_TASK: Duration = Duration::from_millis(1);
 
 /// Delay before a failed round is retried.
@@ -111,7 +111,8 @@ struct ProjectorQueueState {
     failed_jobs: BTreeSet<JobId>,
     waiters: Vec<oneshot::Sender<()>>,
     scrubs: Vec<ScrubRequest>,
-    /// Scrubs requested before the current round started. The round deletes the rows that they have to erase.
+    /// Scrubs requested before the current round started. They run after the round, which deletes the rows
+    /// that they must erase.
     due_scrubs: Vec<ScrubRequest>,
     /// Whether the last round failed. If so, readers do not wait for the next one.
     is_failing: bool,
@@ -143,8 +144,8 @@ impl ProjectorQueueState {
     fn buffer_frame(&mut self, frame: &AppendedFrame) {
         let keys = frame.events.iter().flat_map(JobEvent::memo_keys);
         self.memos[0].keys.extend(keys);
-        // Buffer even the frame that crosses the limit. It shares its items with the lead, and decoding it again would
-        // copy them.
+        // Buffer even the frame that crosses the limit. Its data is shared with the lead, whereas decoding it
+        // from the journal would make a copy.
         if self.buffered_bytes < BUFFERED_BYTES_MAX {
             self.buffered
                 .entry(frame.header.job_id)
@@ -179,8 +180,8 @@ impl ProjectorQueue {
         }
     }
 
-    /// Announces that new frames of these jobs are durable. Pass the frames in `appended` if they are the only change.
-    /// Must be called before the appends are acknowledged.
+    /// Announces that new frames of these jobs are durable. Pass the frames in `appended` if nothing else
+    /// about the jobs has changed, and `None` otherwise. Must be called before the appends are acknowledged.
     pub(crate) fn announce(
         &self,
         jobs: impl IntoIterator<Item = JobId>,
@@ -407,8 +408,8 @@ impl Projector {
         })
     }
 
-    /// Runs until the queue is closed. Returns the connection if the tables are complete and too large to be checked at
-    /// each start.
+    /// Runs until the queue is closed. Returns the connection, for writing the clean-shutdown marker, if the
+    /// tables are complete and too large to be checked at each start.
     pub(crate) fn run(mut self) -> Option<Connection> {
         let _ending = ProjectorExitGuard(Arc::clone(&self.inbox));
         while let Some((jobs, waiters)) = self.inbox.next_round() {
@@ -542,7 +543,8 @@ fn project_job(
         return Ok(Ok(true));
     }
     if round.frames > 0 {
-        // The seal does not cover the size, and a corrupt value must not prevent the job from being projected.
+        // The lease's seal does not cover the job's size, so the size may be corrupt. That must not prevent
+        // the job from being projected.
         let bytes = leases::job_bytes(journal, lease.job_no).unwrap_or_default();
         views::write(views, job_id, bytes, &round.fold, &round.delta)?;
         ::metrics::counter!(metrics::PROJECTED).increment(round.frames);
@@ -640,7 +642,8 @@ fn announce_backlog(
         }
     }
     if !cursors.is_empty() {
-        // An interrupted erasure may have removed these jobs, and deleting their rows leaves their text in the file.
+        // An interrupted erasure may have removed these jobs. Deleting their rows leaves their text in the
+        // file, so request a scrub.
         let (reply, _) = oneshot::channel();
         inbox.lock().scrubs.push((Scrub::Full, reply));
     }

@@ -1,5 +1,6 @@
-//! A small pool of read-only connections, and queries whose results do not depend on the projector's progress. The one
-//! exception is a memo lookup, which may miss work that the same job has just finished.
+//! A small pool of read-only connections, and queries whose results do not depend on the projector's
+//! progress. The one exception is a memo lookup, which may miss work that the requesting job has just
+//! finished.
 //!
 //! In the writing process, a read has already waited for the projector and trusts the tables. Any other read, from a
 //! second process or after a projector failure, compares the cursor with the journal head, and folds a lagging job's
@@ -307,7 +308,8 @@ impl StoreReader {
         {
             return Ok(entry.map(|entry| entry.memo));
         }
-        // Do this before querying the tables, so that anything projected in between is found in one or the other.
+        // List the lagging jobs before querying the tables, so that a memo that is projected in between is
+        // found in one or the other.
         let lagging = self.lagging_leases()?;
         let listed = self.query_views(find);
         let to_fold = if listed.is_some() {
@@ -336,14 +338,15 @@ impl StoreReader {
         since: Timestamp,
         tables: ProjectionStatus,
     ) -> Result<BTreeMap<TenantId, Costs>, StoreError> {
-        // Do this before querying the tables, so that anything projected in between is counted once.
+        // List the lagging jobs before querying the tables, so that costs that are projected in between are
+        // counted once.
         let lagging = match tables {
             ProjectionStatus::CaughtUp => Vec::new(),
             ProjectionStatus::MaybeStale => self.lagging_leases()?,
         };
         let mut without: BTreeSet<JobId> = lagging.iter().map(|lease| lease.job_id).collect();
         if tables == ProjectionStatus::MaybeStale {
-            // The spending of a removed job is added below, and the tables may still have it.
+            // Exclude removed jobs that are still in the tables, because their spending is added below.
             let listed = self.query_views(views::cursors).unwrap_or_default().into_iter();
             without.extend(
                 listed
@@ -373,8 +376,8 @@ impl StoreReader {
         Ok(spent)
     }
 
-    /// Returns a job's hourly costs since `since`, which is the start of an hour. Returns none if its journal is
-    /// corrupt, so that the job can still be removed.
+    /// Returns a job's hourly costs since `since`, which is the start of an hour. Returns an empty list if
+    /// its journal is corrupt, so that the job can still be removed.
     pub(crate) fn costs(&self, job_id: JobId, since: Timestamp) -> Vec<HourlyCosts> {
         let listed = self.query_or_fold(
             job_id,

@@ -23,10 +23,11 @@ pub(crate) const JOURNAL_FORMAT: u32 = formats::JOURNAL.supported;
 /// Number of low bits of a frame's key that hold its sequence number. The higher bits hold the job number.
 pub(crate) const SEQ_BITS: u32 = 32;
 
-/// Readers in another process may hold a lock briefly.
+/// How long to wait for a locked database. Readers in another process may hold a lock briefly.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The page cache of one connection. The operating system caches the files too, so a larger one costs memory and gains no speed.
+/// The page cache size of one connection. The operating system caches the files too, so a larger cache costs
+/// memory and gains no speed.
 pub(crate) const CACHE_KIB: i64 = 2 * 1024;
 const PAGE_BYTES: u64 = 4096;
 const READER_FLAGS: OpenFlags = OpenFlags::SQLITE_OPEN_READ_ONLY.union(OpenFlags::SQLITE_OPEN_NO_MUTEX);
@@ -154,8 +155,8 @@ pub(crate) fn open_journal(dir: &Path, options: &StoreOptions) -> Result<Connect
     formats::JOURNAL.check(found)?;
     set_up_durable(&conn).map_err(rejected)?;
     migrate(&mut conn, found).map_err(rejected)?;
-    // Set the limit last: a journal that an older version has filled must still open, or nothing could be removed from
-    // it.
+    // Set the size limit last, so that a journal that is already full can still be migrated and opened.
+    // Otherwise no job could be removed from it.
     set_size_limit(&conn, options).map_err(rejected)?;
     Ok(conn)
 }
@@ -220,8 +221,8 @@ pub(crate) fn scrub(conn: &Connection, depth: Scrub) -> rusqlite::Result<Result<
 
 pub(crate) fn open_read_only(path: &Path) -> rusqlite::Result<Connection> {
     let mut conn = Connection::open_with_flags(path, READER_FLAGS)?;
-    // The first read shows whether the write-ahead log can be shared. It cannot in a read-only directory, but then no
-    // process writes either, so the file can be opened as immutable unless a log was left behind.
+    // The first read fails in a read-only directory, where the write-ahead log cannot be shared. No process
+    // writes there either, so open the file as immutable, unless a log was left behind.
     if user_version(&conn).is_err() && !has_wal(path) {
         conn = open_immutable(path)?;
     }
@@ -250,7 +251,6 @@ pub(super) fn has_wal(path: &Path) -> bool {
     std::fs::metadata(log).is_ok_and(|log| log.len() > 0)
 }
 
-/// Escapes a path for use in a URI.
 fn escape(path: &Path) -> String {
     let text = path.to_string_lossy();
     text.replace('%', "%25").replace('?', "%3f").replace('#', "%23")

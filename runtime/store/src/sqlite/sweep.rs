@@ -100,7 +100,8 @@ pub(crate) fn remove(conn: &Connection, batch: &SweepBatch) -> rusqlite::Result<
         SweepBatch::Blobs(bodies) => {
             let mut remove = conn.prepare_cached("DELETE FROM blobs WHERE digest = ?1")?;
             for (digest, is_named) in bodies {
-                // A blob that an append has referenced since the scan is no longer listed.
+                // Keep a blob that an append has referenced since the scan. That append removed it from
+                // `released`.
                 if unrelease(conn, *digest)? && !is_named {
                     remove.execute([digest.as_bytes()])?;
                 }
@@ -244,7 +245,7 @@ impl Sweep {
             }
             keys.start = page.keys.end;
         }
-        // A blob in a file counts with its uncompressed size.
+        // A blob that is stored in a separate file counts with its uncompressed size.
         let sum = "SELECT count(*), coalesce(sum(coalesce(length(body), bytes)), 0)
                    FROM unnamed CROSS JOIN blobs USING (digest)";
         let sums = self
@@ -389,7 +390,7 @@ impl BlobRefScanner {
         while let Some(address) = link.filter(|address| self.visited_links.insert(*address)) {
             link = match blobs::read(conn, &self.folder, address) {
                 Ok(body) => predecessor(&body),
-                // No other reader can follow the chain past this link either.
+                // The link is missing or corrupt, so no reader can reach its predecessors.
                 Err(StoreError::NoBlob { .. } | StoreError::Corrupt { .. }) => None,
                 Err(error) => return Err(error),
             };

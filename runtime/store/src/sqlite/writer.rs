@@ -335,10 +335,10 @@ impl JournalWriter {
 
     /// Collects the commands queued after `first`, up to the limits of one commit.
     ///
-    /// Callers that the last commit acknowledged are likely to append again immediately. So while the group is smaller
-    /// than the previous one, the writer waits briefly without a timer: as long as commands keep arriving, and for a
-    /// few more yields. Otherwise the first caller to return would be synced alone, and all others would wait for that
-    /// sync.
+    /// Callers that the last commit acknowledged are likely to append again immediately. So while the group
+    /// is smaller than the previous one, the writer keeps yielding until `GATHER_YIELDS_MAX` yields in a row
+    /// bring no command. Otherwise the first caller to return would be synced alone, and all others would
+    /// wait for that sync.
     fn gather(&mut self, first: WriteCommand) -> Vec<WriteCommand> {
         let mut bytes = first.bytes;
         let mut group = vec![first];

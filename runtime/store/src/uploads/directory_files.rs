@@ -165,7 +165,7 @@ impl UploadFolder {
 fn touch_file(path: &Path) -> bool {
     let _finding = LAST_USE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     let now = SystemTime::UNIX_EPOCH + Duration::from_millis(SystemClock::new().now().0);
-    // If the time cannot be set, the previous time of use remains.
+    // If this fails, the file keeps its previous modification time.
     let _ = File::open(path).and_then(|file| file.set_modified(now));
     path.is_file()
 }

@@ -25,8 +25,8 @@ struct EscapeSpan {
 }
 
 impl UnescapedText {
-    /// Decodes `text`, or returns `None` if it has no escapes. If its input starts with an escape, `sign` appends the
-    /// decoded bytes and returns the escape's length.
+    /// Decodes `text`, or returns `None` if it has no escapes. `sign` is called with the text at each offset.
+    /// If an escape starts there, it appends the decoded bytes and returns the escape's length.
     fn new(text: &[u8], sign: impl Fn(&[u8], &mut Vec<u8>) -> Option<usize>) -> Option<Self> {
         let mut reading = Self::default();
         let mut at = 0;

@@ -75,7 +75,8 @@ pub(super) fn select<'a>(
     Ok(selected.map(|(document, _)| document).collect())
 }
 
-/// Returns `path` relative to `root`, or unchanged if it equals `root`.
+/// Returns `path` relative to `root`, or unchanged if it equals `root`. Returns `None` if it is outside
+/// `root`.
 fn relative_to<'a>(path: &'a str, root: &str) -> Option<&'a str> {
     if matches!(root, "" | ".") || path == root {
         return Some(path);

@@ -1,9 +1,9 @@
 //! Per-job caches of the input listing and the search index.
 //!
-//! Each cache belongs to one `Arc<dyn Sources>` and is looked up by its address. It holds a weak reference, so the
-//! address cannot be reused while the cache exists, and a finished job's cache is freed at the next call. There is thus
-//! one cache per running job that uses the tools. A fixed limit is not used, because jobs that search alternately would
-//! evict each other's index on every call.
+//! Each cache belongs to one `Arc<dyn InputSources>` and is looked up by its address. It holds a weak
+//! reference, so the address cannot be reused while the cache exists, and a finished job's cache is freed at
+//! the next call. There is thus one cache per running job that uses the tools. A fixed limit is not used,
+//! because jobs that search alternately would evict each other's index on every call.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 

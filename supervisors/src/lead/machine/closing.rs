@@ -202,8 +202,8 @@ impl<B: MutantConfig> Lead<B> {
     pub(super) fn close(&mut self, mode: StopMode) {
         let may_close = match &self.state {
             LeadState::Working => true,
-            // A cancelled job never ends as paused, and the first reason for a pause wins, so that errors during
-            // shutdown cannot lose the partial result. Only a stopping node does not wait for the agents.
+            // A cancelled job never ends as paused, and the first reason for a pause wins, so that errors
+            // during shutdown cannot lose the partial result. See `StopMode::overrides` for the exceptions.
             LeadState::Closing(earlier) => *earlier != StopMode::Cancel && mode.overrides(earlier),
             LeadState::Composing(_) => mode == StopMode::Cancel,
             LeadState::New | LeadState::Ended => false,
@@ -227,8 +227,8 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Stops an agent that is still waiting for a slot, if the closing job no longer needs it. The job pauses only once
-    /// all its agents are gone, and other jobs can use the slots.
+    /// Stops an agent that is still waiting for a slot, if the closing job no longer needs it. It would
+    /// otherwise delay the pause, which waits for all agents, and take a slot that other jobs can use.
     pub(super) fn stop_if_waiting(&mut self, agent: AgentKey) {
         if matches!(&self.state, LeadState::Closing(closing) if closing.skips_waiting(agent.kind)) {
             self.journal.issue_now(LeadAction::StopWaiting(agent));

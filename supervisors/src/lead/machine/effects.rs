@@ -26,7 +26,8 @@ pub(super) mod write_delivery;
 pub(super) struct EffectState {
     /// The current write of each task that has one.
     pub(super) deliveries: BTreeMap<TaskId, WriteDelivery>,
-    /// The follow-up for each agent that was ordered to stop, unless its task is simply parked.
+    /// The action to take for each agent once it has obeyed an order to stop. Without an entry, its task is
+    /// parked.
     pub(super) after_stops: BTreeMap<AgentKey, AfterStop>,
     /// The current compensation task, and the write that it undoes.
     pub(super) undoing: Option<(TaskId, ToolCallId)>,

@@ -126,9 +126,10 @@ impl StopMode {
         }
     }
 
-    /// Whether an agent of this kind that is still waiting for a slot should not start, because its first step would be
-    /// rejected. If the budget is exhausted, critics still review paid work. If only the agent limit is, all agents
-    /// that are paid for still run.
+    /// Whether an agent of this kind that is still waiting for a slot should not start, because its first
+    /// step would be rejected. If a budget is exhausted, critics still start, to review work that is paid
+    /// for. If only the agent limit is reached, all waiting agents still start, because they are already
+    /// charged.
     pub(super) const fn skips_waiting(&self, kind: AgentKind) -> bool {
         match self.exhausted_dimension() {
             None => true,
@@ -146,8 +147,9 @@ impl StopMode {
         }
     }
 
-    /// Whether this mode replaces the `earlier` one of a job that is already closing. A drain replaces an outage,
-    /// because the provider may recover and the job would then continue on a draining node.
+    /// Whether this mode replaces the `earlier` one of a job that is already closing. An immediate stop
+    /// always does. A drain replaces an outage, because the provider may recover and the job would then
+    /// continue on a draining node.
     pub(super) fn overrides(&self, earlier: &Self) -> bool {
         self.is_immediate() || (*self == Self::Drain && earlier.is_outage())
     }

@@ -48,7 +48,8 @@ pub struct LeadContext {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Invalidation {
     pub task_id: TaskId,
-    /// The number of times the task was reopened before, which makes the request idempotent.
+    /// The number of times the task was reopened before this request. It lets the lead detect a duplicate
+    /// request.
     pub times: u32,
     /// The objection, which is shown to the task's next worker.
     pub because: String,

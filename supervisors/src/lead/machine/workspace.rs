@@ -1,7 +1,8 @@
 //! The lead's handling of a workspace: recording edits and merges, and building and applying the patch.
 //!
-//! A task's changes are merged like a proposal. Its critic merges them with the newest state and checks the result. The
-//! lead accepts that result only if no other merge came first, and records it in the frame that ends the task.
+//! A task's changes are merged like a proposed change to an artifact. The task's critic merges them with the
+//! workspace's newest state and checks the result. The lead accepts that result only if no other merge came
+//! first, and records it in the frame that ends the task.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -133,7 +134,7 @@ impl<B: MutantConfig> Lead<B> {
         self.workspace.is_patch_requested = false;
         let job = &self.journal.job;
         match patch {
-            // A pause does not depend on its patch.
+            // The job pauses even if building the patch failed.
             _ if self.workspace.interim_patch == InterimPatch::Requested => {
                 if let Some(patch) = patch
                     .ok()

@@ -1,4 +1,4 @@
-//! Loads what a fork, or a conversation's turn, inherits from earlier jobs.
+//! Loads the inheritance of a fork or a conversation's turn from earlier jobs.
 
 use std::sync::Arc;
 

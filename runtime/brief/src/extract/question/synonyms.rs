@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use crate::extract::words::Language;
 
-/// One group on each line.
+/// One group of synonyms per line.
 const GROUPS: &str = "enable activate turn
     disable deactivate turn prevent stop
     remove delete clear uninstall drop
@@ -54,7 +54,7 @@ static STEMMED: LazyLock<Vec<Vec<String>>> = LazyLock::new(|| {
         .collect()
 });
 
-/// Returns the synonyms of a term, itself included if it has any.
+/// Returns a term's synonyms and the term itself, or nothing if it has no synonyms.
 pub(super) fn lookup<'a>(
     term: &'a String,
     language: &Language,

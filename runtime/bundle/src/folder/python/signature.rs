@@ -28,7 +28,8 @@ pub(super) fn find_definition<'a>(source: &'a str, name: &str) -> Option<(usize,
     None
 }
 
-/// Parses a function, starting after its opening parenthesis. An error is a message and its remedy.
+/// Parses a function's source, starting after its opening parenthesis. On failure, returns a message and a
+/// remedy.
 pub(super) fn parse(text: &str) -> Result<PythonSignature, (String, &'static str)> {
     let invalid = || {
         (
@@ -198,7 +199,8 @@ fn docstring(mut body: &str) -> Option<&str> {
     Some(body[quote.len()..].split_once(quote)?.0)
 }
 
-/// Moves the descriptions of parameters, in Google's or Sphinx's style, to their schemas. Returns the rest.
+/// Moves the parameter descriptions in a Google-style or Sphinx-style docstring into `properties`, and
+/// returns the remaining text.
 fn apply_docstring(docstring: &str, properties: &mut Map<String, Value>) -> String {
     let mut lines = Vec::new();
     let mut is_in_arguments = false;
@@ -231,7 +233,8 @@ fn apply_docstring(docstring: &str, properties: &mut Map<String, Value>) -> Stri
             is_in_arguments = true;
         } else {
             open = None;
-            // Another section, such as `Returns:`, may use the names of parameters.
+            // A new section, such as `Returns:`, ends the parameter list, even if its lines start with
+            // parameter names.
             is_in_arguments &= !text.ends_with(':');
             lines.push(text);
         }

@@ -17,8 +17,8 @@ use crate::parse_file::hint;
 pub(super) struct UndoFile {
     /// Another write tool of the bundle.
     tool: String,
-    /// Its arguments, each as `args#/POINTER` or `result#/POINTER` into the call that is undone. If omitted, it gets the
-    /// arguments of the same name.
+    /// The undo tool's arguments, each taken from the original call as `args#/POINTER` or `result#/POINTER`.
+    /// If omitted, arguments with the same names are passed.
     #[serde(default)]
     take: Option<BTreeMap<String, String>>,
 }

@@ -10,7 +10,8 @@ use serde::Deserialize;
 
 use super::{BundleReader, ToolFile, ToolSource, is_json_pointer};
 
-/// Headers that cannot carry the key because they have another meaning. Others are already forbidden for all tools.
+/// Headers that cannot carry the idempotency key because they have another meaning. Headers that are
+/// forbidden for all tools are checked separately.
 const RESERVED_HEADERS: [&str; 8] = [
     "accept",
     "accept-encoding",
@@ -54,7 +55,8 @@ pub(super) struct KeyFile {
     lifetime: Option<Millis>,
 }
 
-/// A probe. It has either `program` or `url`, and gets the call's arguments and key and the tool's other settings.
+/// A probe, which has either `program` or `url`. It receives the call's arguments and idempotency key, and
+/// inherits the tool's other settings.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ProbeFile {
@@ -207,7 +209,8 @@ impl BundleReader<'_> {
                 "add `key`, or put `{idempotency_key}` in the tool's `url`",
             );
         }
-        // Settings that the probe shares with a tool of its own kind are already checked.
+        // If the probe is of the same kind as the tool (program or HTTP), the settings that it inherits are
+        // already checked.
         let run = match (&probe.program, &probe.url) {
             (Some(argv), None) => {
                 let mut program = file.build_program(argv);
@@ -253,7 +256,7 @@ impl BundleReader<'_> {
     }
 }
 
-/// Returns the reason why a header cannot carry the key, if any.
+/// Returns the reason why a header cannot carry the idempotency key, if any.
 fn header_problem(name: &str, file: &ToolFile) -> Option<&'static str> {
     let is_same = |other: &str| other.eq_ignore_ascii_case(name);
     if !page_url::is_allowed_header(name) || RESERVED_HEADERS.into_iter().any(is_same) {
@@ -264,7 +267,7 @@ fn header_problem(name: &str, file: &ToolFile) -> Option<&'static str> {
     }
 }
 
-/// Returns the reason why a variable cannot carry the key, if any.
+/// Returns the reason why a variable cannot carry the idempotency key, if any.
 fn variable_problem(name: &str, file: &ToolFile) -> Option<&'static str> {
     let is_word = name
         .bytes()

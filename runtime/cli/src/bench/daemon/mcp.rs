@@ -1,7 +1,7 @@
 //! `bench mcp`: the daemon's CPU time for a call to a running stdio server, compared with a call of a built-in tool.
 //!
-//! Every job first starts its server with one call. Jobs that do only that alternate with the other two kinds, and
-//! their time is subtracted. The server's own time is not counted.
+//! Every job first makes one call to start its server. A third kind of job makes only that call, and its time
+//! is subtracted from both measurements. The server's own time is not counted.
 
 use std::iter::repeat_n;
 
@@ -16,7 +16,7 @@ use crate::bench::{SampleSpread, write_tree};
 /// Calls per job.
 const CALLS: u32 = 20;
 
-/// A role that calls the tool that its goal names, and fails if a call does.
+/// A role's script that calls the tool named in its goal, and fails if any call fails.
 const CALLER: &str = r#"read -r task
 tool=${task#*\"goal\":\"} && tool=${tool%%\"*} && calls=0
 echo '{"tool":{"name":"mcp__s__list","args":{}}}' && read -r result

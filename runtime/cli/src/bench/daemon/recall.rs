@@ -1,8 +1,8 @@
 //! `bench recall`: the recalls and outcomes of external agents over HTTP, with and without many signals.
 //!
-//! Recalls are sent on a fixed schedule and timed from their due time, so a stall counts for every request that it
-//! delays. Their outcomes, and then as many new recalls, are sent as fast as the daemon accepts them. Every response
-//! waits for a sync to disk.
+//! Recalls are sent on a fixed schedule and timed from their due time, so a stall counts for every request
+//! that it delays. To measure throughput, the outcomes of these recalls are then sent as fast as the daemon
+//! accepts them, followed by the same number of new recalls. Every response waits for a sync to disk.
 
 use std::time::Duration;
 

@@ -16,13 +16,13 @@ use crate::bench::chat::ChatServer;
 use crate::bench::child::{submit, wait_for_end};
 use crate::bench::{SampleSpread, parse, require_success, write_tree};
 
-/// Commands in the longer job of a repetition, beyond the first.
+/// The number of additional commands that the longer job of each repetition runs.
 const COMMANDS: u32 = 50;
 
 /// The number of 63-byte lines in a file.
 const LINES: usize = 64;
 
-/// A role that runs the number of commands in its goal. Each changes one file.
+/// A role's script that runs as many commands as its goal specifies. Each command changes one file.
 const CALLER: &str = r#"read -r task
 count=${task#*\"goal\":\"} && count=${count%%\"*}
 while [ $((count -= 1)) -ge 0 ]; do
@@ -48,7 +48,7 @@ pub struct WorkspaceCost {
     pub ratio_to_copy: SampleSpread,
     /// Time of each further command.
     pub command_ms: SampleSpread,
-    /// Size of the largest version that a command made.
+    /// Size of the largest workspace version that a command produced.
     pub version_bytes: u64,
 }
 

@@ -49,7 +49,8 @@ const DROP_ONE_IN: u128 = 10;
 
 const JOIN_TOKEN_TTL_MS: u64 = 60_000;
 
-/// Exceeding this is an error, so that a fault is not reported as a slow result.
+/// The timeout for waiting on the fleet. Exceeding it is an error, so that a fault is not reported as a slow
+/// result.
 const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// File descriptors per pair of nodes: both ends of the control link and the facts link, doubled while both nodes dial.
@@ -205,7 +206,7 @@ impl BenchFleet {
         };
         let arguments = KnowledgeArguments {
             builtins: Arc::clone(&self.strategies),
-            // A recall in the control group would read nothing.
+            // Disable the control group, whose recalls return no signals.
             params: Params {
                 control_share: 0.0,
                 ..Params::default()
@@ -287,8 +288,8 @@ impl BenchFleet {
         self.is_lossy.store(true, Ordering::Relaxed);
     }
 
-    /// Contributes the next run's strategy on the node at index `place`, as the start of a job does. The scope's name
-    /// thus reaches the fleet before the outcome, instead of being sent with it.
+    /// Contributes the next run's strategy on the node at index `place`, as the start of a job does. The
+    /// scope's name then reaches the fleet in advance, and is not part of the measured message.
     pub(super) async fn start_run(&self, place: usize) -> Result<(), UserError> {
         let way = run_strategy(self.runs);
         let contribution = Contribution {
@@ -321,8 +322,8 @@ impl BenchFleet {
             let arrivals = node.observer.arrivals.subscribe();
             wait_for_outcome(node.knowledge.clone(), run, arrivals)
         });
-        // Recall from a task, as agents do. The benchmark's thread would have to wait for a core while the nodes use
-        // all of them.
+        // Recall from a spawned task, as agents do. On the benchmark's own thread, the recalls would wait for
+        // a core while the nodes use all of them.
         let mut looking = JoinSet::new();
         looking.spawn(try_join_all(looks));
         let sent_before = own.transport.sent_bytes.load(Ordering::Relaxed);
@@ -364,8 +365,9 @@ impl BenchFleet {
     }
 }
 
-/// Waits until a recall on a node reads a run's outcome, and returns that recall's timestamp. Each arriving message
-/// starts a recall without waiting for the previous one, because a receipt is returned only once it is durable.
+/// Waits until a recall on a node reflects a run's outcome, and returns that recall's timestamp. Each
+/// arriving message starts a new recall without waiting for the previous one, which is slow because it
+/// returns only once its receipt is durable.
 async fn wait_for_outcome(
     knowledge: KnowledgeHandle,
     run: usize,
@@ -467,8 +469,8 @@ fn success_report(receipt: Receipt, at: Timestamp) -> RunReport {
     }
 }
 
-/// Whether the strategy shown has a positive expected gain. Before the run there was no evidence, and the expectation
-/// was zero.
+/// Whether a receipt reflects the run's outcome. The strategy's expected gain is zero before the run, and
+/// positive afterwards.
 fn reads_outcome(receipt: &Receipt) -> bool {
     receipt.exposures.iter().any(|exposure| exposure.mean_micro > 0)
 }

@@ -34,11 +34,11 @@ pub struct ServedTasks {
     pub embedded_tasks_per_second: SampleSpread,
     /// The ratio of the daemon's rate to the embedded node's, per round.
     pub ratio_to_embedded: MedianEstimate,
-    /// The target.
+    /// The lower limit that `ratio_to_embedded` should meet.
     pub ratio_to_embedded_min: f64,
     /// The daemon's extra CPU time per task, compared per round.
     pub cpu_us_above_embedded: MedianEstimate,
-    /// The target.
+    /// The upper limit that `cpu_us_above_embedded` should meet.
     pub cpu_us_above_embedded_max: f64,
 }
 
@@ -56,7 +56,7 @@ pub struct ServedAgents {
     pub run_ms_above_embedded: MedianEstimate,
     /// The daemon's extra CPU time per run, compared per round.
     pub cpu_ms_above_embedded: MedianEstimate,
-    /// The target.
+    /// The upper limit that `cpu_ms_above_embedded` should meet.
     pub cpu_ms_above_embedded_max: f64,
     /// The caller's CPU time per run, which `cpu_ms_above_embedded` excludes.
     pub caller_cpu_ms: MedianEstimate,

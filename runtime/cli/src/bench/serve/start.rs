@@ -31,7 +31,7 @@ const WRITE_CONCURRENCY: usize = 1024;
 pub struct StartupTimes {
     /// Time from process start until `/readyz` succeeds, with an empty data directory.
     pub ready_ms: SampleSpread,
-    /// The target.
+    /// The upper limit that `ready_ms` should meet.
     pub ready_ms_max: f64,
     /// Number of unfinished jobs left by a previous daemon.
     pub open_jobs: usize,
@@ -51,7 +51,7 @@ pub(super) async fn start(pair: &HostPair, options: &ServeOptions) -> Result<Sta
     let data_dir = pair.folder.path().join("left");
     write_open_jobs(pair, &data_dir, options.open_jobs).await?;
     let mut left = Vec::new();
-    // Each daemon is killed before it has resumed more than a few jobs.
+    // The directory can be reused, because each daemon is killed before it has resumed more than a few jobs.
     for _ in 0..repetitions {
         left.push(ready_ms(pair, options, &data_dir).await?);
     }
@@ -107,7 +107,7 @@ async fn write_open_jobs(pair: &HostPair, data_dir: &Path, jobs: usize) -> Resul
     };
     let all = stream::iter((0..jobs).map(|_| Ok::<(), UserError>(())));
     all.try_for_each_concurrent(WRITE_CONCURRENCY, write).await?;
-    // A running daemon updates its query tables, so the next one would find them up to date.
+    // Bring the query tables up to date, as a running daemon would have done.
     store.jobs(JobFilter::default()).await?;
     Ok(store.close()?)
 }

@@ -1,9 +1,9 @@
 //! Measures many watchers of one job: whether each receives every event, their memory, and their effect on the job's
 //! rate.
 //!
-//! The job is blocked until all watchers have connected, and its journal gives the time that its tasks took after that.
-//! The watchers are raw connections that parse only event ids, because on one machine, clients that decode every event
-//! would use more CPU than the daemon.
+//! The job is blocked until all watchers have connected, and the time that its tasks took from then on is
+//! read from its journal. The watchers are raw connections that parse only event ids, because on one machine,
+//! clients that decode every event would use more CPU than the daemon.
 
 use std::path::Path;
 
@@ -50,9 +50,9 @@ pub struct WatchersCost {
     /// Computed from the timestamps in the job's journal.
     pub unwatched_tasks_per_second: SampleSpread,
     pub watched_tasks_per_second: SampleSpread,
-    /// The pairwise ratio of the watched rate to the unwatched rate.
+    /// The ratio of the watched rate to the unwatched rate, per repetition.
     pub ratio_to_unwatched: SampleSpread,
-    /// The target.
+    /// The lower limit that `ratio_to_unwatched` should meet.
     pub ratio_to_unwatched_min: f64,
     /// The daemon's peak memory growth per watcher, including the memory of its jobs.
     pub bytes_per_watcher: f64,

@@ -140,7 +140,8 @@ fn to_table(calls: &[AuditedCall]) -> String {
 
 fn to_csv(calls: &[AuditedCall]) -> Result<Vec<u8>, csv::Error> {
     let mut bytes = Vec::new();
-    // A spreadsheet that splits at semicolons would otherwise start a new cell within a text.
+    // Quote every cell, or a spreadsheet that splits at semicolons would start a new cell in the middle of a
+    // text.
     let mut builder = csv::WriterBuilder::new();
     let mut writer = builder
         .quote_style(csv::QuoteStyle::Always)
@@ -169,7 +170,7 @@ fn to_csv(calls: &[AuditedCall]) -> Result<Vec<u8>, csv::Error> {
     Ok(bytes)
 }
 
-/// Returns a cell that a spreadsheet reads as text, and that cannot control a terminal.
+/// Escapes a CSV cell so that a spreadsheet reads it as text, and so that it cannot control a terminal.
 fn text_cell(text: &str) -> String {
     let is_formula = text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']);
     // A spreadsheet would turn `007` into 7, and `1-2` into a date.

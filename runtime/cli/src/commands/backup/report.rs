@@ -142,7 +142,7 @@ fn journal_sections(journal: &JournalChanges) -> Vec<Section> {
     ]
 }
 
-/// Whether every part of the replaced data could be compared.
+/// Whether all of the replaced data could be compared with the backup.
 pub(super) fn is_complete(rollback: &RestoreRollback) -> bool {
     rollback.problems.is_empty()
         && rollback
@@ -179,7 +179,7 @@ pub(super) fn unknown_changes_warning(
     ))
 }
 
-/// Warns that the backup has jobs that will continue.
+/// Returns a warning if the backup contains unfinished jobs, which will resume.
 pub(super) fn resuming_jobs_warning(manifest: &BackupManifest) -> Option<String> {
     (manifest.unfinished_jobs > 0).then(|| {
         format!(

@@ -1,8 +1,9 @@
 //! Collects a bundle's grants to its programs and HTTP tools: environment variables, secrets, hosts and non-default
 //! permissions.
 //!
-//! A bundle requests these in several files, and the values come from the person who runs it. `anthill bundle show`
-//! therefore lists them in one table, to be reviewed before running a third-party bundle.
+//! A bundle requests these in several files, and the person who runs it supplies the values.
+//! `anthill bundle show` therefore lists them in one table, to be reviewed before running a third-party
+//! bundle.
 
 use std::collections::BTreeMap;
 
@@ -138,7 +139,7 @@ pub(super) fn in_bundle(bundle: &Bundle) -> Vec<BundleGrant> {
         }
     }
     all.retain(|given| !given.is_empty());
-    // The tools of one MCP server are adjacent, and have the same grants.
+    // The tools of one MCP server are adjacent and have the same grants, so this lists each server once.
     all.dedup();
     all
 }

@@ -29,7 +29,7 @@ struct LockDiffRow {
     status: &'static str,
 }
 
-/// Installs the packages that the servers' commands would download.
+/// Installs the packages that the servers' commands would otherwise download when they start.
 pub(super) fn install(
     common: &GlobalOptions,
     dir: &Path,
@@ -80,7 +80,7 @@ pub(super) fn lock(
     let files = Arc::new(reading.files);
     let mut new = McpLockFile::default();
     let mut problems = Vec::new();
-    // A disabled server keeps the effect classes that a person has chosen.
+    // Keep the entries of disabled servers, so that the effect classes that a person has chosen are not lost.
     let named = old
         .servers
         .iter()
@@ -122,7 +122,7 @@ fn warn_about_paths(dir: &Path, server: &McpServer) {
     let McpTransport::Stdio { program, .. } = &server.transport else {
         return;
     };
-    // The first operand of a package runner is its package.
+    // Skip the program itself and, for a package runner, the name of the package.
     let skipped = 1 + usize::from(PACKAGE_RUNNERS.contains(&program.argv[0].as_str()));
     let operands = program
         .argv

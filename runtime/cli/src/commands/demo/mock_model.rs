@@ -1,12 +1,13 @@
 //! The demo's mock model: a few rules that map one request to one response.
 //!
-//! It is stateless and has no knowledge of the project's check. Like a real model, it follows a rule only if the
-//! request states it.
+//! It is stateless and knows nothing about the project's check. Like a real model, it follows an instruction
+//! only if the request contains it.
 
 use anthill_contracts::job::wait::{DELEGATE, SUBTASK_HEADING};
 use serde_json::{Value, json};
 
-/// The only instruction that the mock understands, anywhere in a request. The required line follows in quotes.
+/// The only instruction that the mock understands. It may appear anywhere in a request, followed by the
+/// required line in quotes.
 const CLOSING_RULE: &str = "must end with the line ";
 
 #[derive(Debug)]
@@ -18,7 +19,7 @@ pub(super) enum DemoModelResponse {
     Reply {
         text: String,
         ticket: String,
-        /// Whether the request has an earlier reply, which was rejected.
+        /// Whether the request contains an earlier reply that was rejected.
         is_revision: bool,
     },
 }
@@ -60,7 +61,7 @@ impl DemoModelRequest<'_> {
         let Some(file) = self.tool_results("read_file").pop() else {
             return DemoModelResponse::Calls(vec![("read_file", json!({ "path": "tickets.txt" }))]);
         };
-        // The first line names the file.
+        // Skip the first line, which is the file's name.
         let (refunds, questions): (Vec<&str>, Vec<&str>) =
             file.lines().skip(1).partition(|ticket| wants_refund(ticket));
         let groups = [("refunds", refunds), ("questions", questions)]

@@ -48,7 +48,8 @@ impl DemoProject {
         })
     }
 
-    /// Returns a job for each half of the tickets. They run on a copy of the project whose refunds go to the demo's shop.
+    /// Returns a job for each half of the tickets. The jobs run on a copy of the project in which the refund
+    /// tool calls the demo's shop.
     pub(super) fn jobs(
         &self,
         scratch: &Path,
@@ -98,7 +99,8 @@ fn write(path: &Path, bytes: &[u8]) -> Result<(), UserError> {
     })
 }
 
-/// Returns the tickets of a file, each as one line. They must differ, because the demo identifies them by their text.
+/// Returns the tickets of a file, each as one line. They must be distinct, because the demo identifies them
+/// by their text.
 fn read_tickets(path: &Path) -> Result<Vec<String>, UserError> {
     let invalid = |why: &dyn std::fmt::Display| {
         UserError::new(

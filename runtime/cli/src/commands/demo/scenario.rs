@@ -25,7 +25,7 @@ use crate::display;
 /// The interval at which the nodes are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 
-/// The time that a killed node stays down, so that the user notices.
+/// The time that a killed node stays down, long enough for the user to notice.
 const DOWNTIME: Duration = Duration::from_millis(1500);
 
 /// The maximum number of polls while waiting for the second node to receive the lessons.
@@ -146,8 +146,8 @@ impl<'a> DemoScenario<'a> {
         }
     }
 
-    /// Crashes an agent that has no subordinates. Later, once a reply is written or only approvals remain, kills the
-    /// node.
+    /// Crashes an agent that has no subtasks. Later, once a reply has been written or the job only waits for
+    /// approvals, kills the node.
     async fn inject_faults(
         &mut self,
         nodes: &mut [DemoNode; 2],
@@ -207,7 +207,8 @@ impl<'a> DemoScenario<'a> {
         Ok(())
     }
 
-    /// Approves a refund, which only reaches the demo's shop. Any other call was added by the user, and is denied.
+    /// Approves a call if it is a refund, which only reaches the demo's shop. Any other call must come from
+    /// the user's changes to the project, and is denied.
     async fn approve(&mut self, api: &CallerServices, call: &CallView) -> Result<(), CommandFailure> {
         let Some(approval) = &call.row.approval else {
             return Ok(());

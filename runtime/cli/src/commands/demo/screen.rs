@@ -22,7 +22,7 @@ const LABEL_WIDTH: usize = 10;
 pub(super) struct DemoScreen<'a> {
     console: &'a mut Console,
     live: Option<ProgressBar>,
-    /// The user's input lines, which are read from the first question on.
+    /// The user's input lines. Reading starts at the first prompt.
     input: Option<Receiver<String>>,
 }
 
@@ -92,7 +92,7 @@ impl<'a> DemoScreen<'a> {
         let Some(live) = self.live.as_ref().filter(|_| std::io::stdin().is_terminal()) else {
             return Ok(None);
         };
-        // The echo of the answer would move the cursor below the tree.
+        // Hide the tree, because the echo of the answer would move the cursor and corrupt the next redraw.
         live.set_message("");
         let seconds = ANSWER_TIMEOUT.as_secs();
         self.print_paragraph("", &format!("Approve {call}? Press Enter, or type n and Enter to deny. The demo approves it after {seconds} s."))?;
@@ -101,7 +101,7 @@ impl<'a> DemoScreen<'a> {
             .await
             .ok()
             .flatten();
-        // An unfinished line must not reach the shell.
+        // Discard any partly typed line, so that it does not reach the shell after the demo exits.
         let _ = rustix::termios::tcflush(std::io::stdin(), rustix::termios::QueueSelector::IFlush);
         Ok(answer.map(|answer| matches!(answer.trim().to_lowercase().as_str(), "" | "y" | "yes")))
     }

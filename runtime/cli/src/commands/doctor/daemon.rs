@@ -24,7 +24,7 @@ const EXIT_UNHEALTHY: u8 = 7;
 /// The replication lag, in facts, that triggers a warning. Some facts are always in transit.
 const LAG_WARNING_FACTS: u64 = 1000;
 
-/// Warn if a node's certificate expires within this time. Renewal is due three days before that.
+/// Warn if a node's certificate expires within this time. By then, its renewal is three days overdue.
 const CERTIFICATE_WARNING_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 
 /// Queries the daemon, prints the results, and returns the exit code.
@@ -112,8 +112,8 @@ fn health_checks(health: &DaemonHealth, call: &CliInvocation) -> Vec<DoctorCheck
     checks
 }
 
-/// Checks that an identity provider's tokens can be verified. At worst a warning, because callers with API keys are
-/// unaffected.
+/// Checks that an identity provider's tokens can be verified. A failure is only a warning, because callers
+/// with API keys are unaffected.
 fn identity_provider_check(provider: &IdentityProvider) -> DoctorCheck {
     let name = format!("tokens of {}", provider.name);
     match &provider.trouble {
@@ -150,7 +150,7 @@ fn hold_check(hold: &Hold, call: &CliInvocation) -> DoctorCheck {
     let detail = with_reason(detail, &hold.because);
     let next = format!("resume {}{}", hold.scope, tenant_option(hold.tenant.as_ref()));
     let next = call.command(&next);
-    // Callers restricted to one tenant also see these holds.
+    // Callers restricted to one tenant see these holds but cannot lift them, so say who can.
     let who = match (&hold.tenant, &hold.scope) {
         (None, WorkScope::All | WorkScope::Tenant(_) | WorkScope::Provider(_)) => {
             ", which only an operator of all tenants may run"
@@ -249,8 +249,9 @@ fn fleet_checks(nodes: &Result<Vec<FleetNode>, UserError>, now: Timestamp) -> Ve
     vec![DoctorCheck::new("fleet", DoctorVerdict::Good, detail)]
 }
 
-/// Warns about a node that is unreachable or lagging, or whose certificate is expiring. Revoked nodes are expected to
-/// be down. If other nodes' state is unknown, the cause is reported on the local node.
+/// Warns about a node that is unreachable or lagging, or whose certificate is expiring. Skips revoked nodes,
+/// which are expected to be down, and nodes in an unknown state, whose cause is reported in the local node's
+/// check.
 fn node_check(node: &FleetNode, now: Timestamp) -> Option<DoctorCheck> {
     let why = node.problem.as_deref().unwrap_or_default();
     let link = match node.state {

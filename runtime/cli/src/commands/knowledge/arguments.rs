@@ -47,7 +47,7 @@ pub enum KnowledgeCommand {
     Revoke(RevokeArguments),
     /// Show a lesson to the tenant's runs regardless of its evidence
     Pin(PinArguments),
-    /// Let a pinned lesson's evidence decide again
+    /// Unpin a lesson, so that its evidence again decides whether it is shown
     Unpin(PinArguments),
     /// Start jobs that merge near-duplicate lessons; requires a daemon with `knowledge.reflection`
     Consolidate {
@@ -77,8 +77,9 @@ pub enum KnowledgeCommand {
     },
     /// Export all shareable knowledge to a file
     ///
-    /// A file whose name ends in `.toml` gets the lessons as text, which you can edit and import.
-    /// Any other is binary, and has their evidence too. The tasks by which lessons are found are included only for the role `operator` or higher.
+    /// If the file's name ends in `.toml`, the lessons are written as text, which you can edit and import.
+    /// Otherwise the export is binary, and includes their evidence. The task texts that lessons are matched
+    /// against are included only for the role `operator` or higher.
     Export {
         /// Output file, or `-` for stdout
         file: PathBuf,

@@ -119,8 +119,8 @@ pub(super) async fn propose(
     Ok(0)
 }
 
-/// Prints the percentage of external agents' receipts that got an outcome, for the treated and the control group if
-/// they have any.
+/// Prints the percentage of external agents' recalls for which an outcome was reported, separately for the
+/// treated and the control group. A group without recalls is omitted.
 pub(super) fn show_reporting(
     reporting: &ExternalRecallStats,
     console: &mut Console,

@@ -1,4 +1,4 @@
-//! `anthill knowledge show`: prints a signal's origin, exposures and effect.
+//! `anthill knowledge show`: prints a signal's origin, the runs that were shown it, and its effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -55,8 +55,8 @@ pub(super) fn is_text(file: &Path) -> bool {
         && !read_file::bytes(file, SNAPSHOT_LIMITS).is_ok_and(|bytes| bytes.starts_with(SNAPSHOT_MAGIC))
 }
 
-/// Writes the lessons that are in use, in a stable order. Lessons that store a right answer are omitted, because they
-/// are unusable without their tasks.
+/// Writes the lessons that are in use, in a stable order. Lessons that store the correct answer to a specific
+/// task are omitted, because the file does not include those tasks.
 pub(super) async fn export(
     setting: &CommandContext,
     file: &Path,

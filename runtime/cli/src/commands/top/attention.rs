@@ -1,5 +1,6 @@
-//! Collects the items that need a person's attention: calls to approve or resolve, jobs that wait for an answer, are
-//! stuck or will not resume by themselves, and the doctor's findings about the daemon.
+//! Collects the items that need a person's attention: calls to approve or resolve; jobs that wait for an
+//! answer, are stuck or will not resume by themselves; and problems that `anthill doctor` finds in the
+//! daemon.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,7 @@ pub(super) struct AttentionItem {
     pub(super) about: String,
     /// The problem and its remedy.
     pub(super) text: String,
-    /// The affected job, if any. Of several jobs with the same cause, the newest.
+    /// The affected job, if any. If several jobs have the same cause, the newest one.
     pub(super) job_id: Option<JobId>,
 }
 
@@ -73,7 +74,7 @@ impl AttentionItem {
         needs
     }
 
-    /// Returns one item for a paused job and the `more` other jobs with the same cause.
+    /// Returns a single item for a paused job and for `more` other jobs that are paused for the same cause.
     fn from_paused_jobs(job: &JobView, more: u64, call: &CliInvocation) -> Self {
         let row = &job.row;
         let reason = row.reason.map(|reason| reason.to_string());
@@ -164,7 +165,8 @@ pub(super) fn attention_items(answers: &PollResponse, call: &CliInvocation) -> V
 /// once, not for each job.
 fn waits_for_person(job: &JobView) -> bool {
     match job.row.reason {
-        // These count even with a deadline, since the job then continues without the answer.
+        // These need a person even if they have a deadline, because after the deadline the job continues
+        // without an answer.
         Some(ReasonCode::Unanswered | ReasonCode::AwaitingApproval | ReasonCode::EffectInDoubt) => true,
         Some(ReasonCode::Held) => job.row.obstacle.as_ref().is_some_and(|met| met.needs_person()),
         _ => !job.is_led && job.row.until.is_none(),
@@ -185,8 +187,8 @@ fn group_by_cause<'a>(jobs: impl Iterator<Item = &'a JobView>) -> Vec<(&'a JobVi
     joined
 }
 
-/// Returns a key for a cause that other jobs may share: the error code and the first name in the detail, such as a
-/// provider or a tenant.
+/// Returns a key for grouping jobs by cause: the error code and the first name in the error's detail, such as
+/// a provider or a tenant.
 fn shared_cause(row: &JobRow) -> Option<(&'static str, &str)> {
     let is_common = matches!(row.reason, Some(ReasonCode::ModelError | ReasonCode::Held));
     let code = row.code().filter(|_| is_common)?;

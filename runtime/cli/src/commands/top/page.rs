@@ -25,7 +25,7 @@ use crate::{display, view};
 /// The maximum number of lines in the attention summary above the other lists.
 const ATTENTION_LINES_MAX: usize = 4;
 
-/// The line width of the plain page, which limits its tables.
+/// The line width of the plain-text page, to which its tables are truncated.
 const PLAIN_WIDTH: usize = 160;
 
 const HELP: [&str; 15] = [
@@ -78,8 +78,8 @@ const NODE_COLUMNS: [Column; 7] = [
     Column::left("PROBLEM", 1, 1),
 ];
 
-/// Returns the columns of the job table. A narrow screen shows the tenant only if there are several, because their jobs
-/// may share a name.
+/// Returns the columns of the job table. A narrow screen shows the tenant column only if the jobs belong to
+/// several tenants, because names may then be ambiguous.
 fn job_columns(page: &JobPage) -> [Column; 8] {
     let mut tenants = page.jobs.iter().map(|job| &job.row.tenant);
     let first = tenants.next();
@@ -376,7 +376,7 @@ fn job_cells(page: &JobPage, now: Timestamp) -> Vec<Cells> {
     page.jobs.iter().map(cells).collect()
 }
 
-/// Returns why a job is blocked: the queried reason if there is one, or else the one in its journal.
+/// Returns why a job is blocked: the reason in `whys` if there is one, or else the one in the job's journal.
 fn blocked_reason(view: &JobView, whys: &[JobExplanation]) -> String {
     let row = &view.row;
     let asked = whys.iter().find(|why| why.job_id == row.job_id);

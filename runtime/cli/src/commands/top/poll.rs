@@ -24,8 +24,8 @@ use crate::ledger;
 /// The timeout for all requests of one poll.
 const POLL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The time without a journal write after which a running job's [`JobExplanation`] is queried. The result is cached for the same
-/// time, so it is never older than the last write.
+/// The time without a journal write after which a running job's [`JobExplanation`] is queried. The result is
+/// cached for the same time, so a cached explanation in use never predates the job's last write.
 pub(super) const IDLE_MS: u64 = 10_000;
 
 /// The time without a journal write after which a job may be stuck. Matches the `AnthillJobStuck` alert.
@@ -174,8 +174,8 @@ async fn open_calls(jobs: &dyn JobReads) -> Vec<CallView> {
     calls
 }
 
-/// Returns a filter for a maximum-size page of jobs in `state`, because a job that needs attention may follow hundreds
-/// that do not.
+/// Returns a filter for the largest possible page of jobs in `state`, because a job that needs attention may
+/// be listed after hundreds that do not.
 fn full_page_filter(state: JobStatus) -> JobFilter {
     JobFilter {
         state: Some(state),

@@ -110,7 +110,7 @@ impl Drop for Keyboard {
     }
 }
 
-/// Reads keys until `stopped` or the terminal is closed.
+/// Reads keys until the pipe `stopped` or the terminal is closed.
 fn read_keys(stopped: &PipeReader, keys: &mpsc::Sender<Vec<Key>>) {
     let keyboard = io::stdin();
     loop {

@@ -1,6 +1,6 @@
 //! The state of `anthill top`: it consumes keys and poll results, and determines what to poll next.
 //!
-//! It does no I/O and reads no clock, so tests can press keys and inspect the page.
+//! It does no I/O and reads no clock, so tests can simulate key presses and inspect the page.
 
 use std::ops::ControlFlow;
 

@@ -48,8 +48,9 @@ impl Column {
     }
 }
 
-/// Renders a table's header and as many rows as fit. The selected row is always visible, and its last cell is repeated
-/// below the table. That note may use the lines that the rows leave free, or half of the height if that is more.
+/// Renders a table's header and as many rows as fit. The selected row, `mark`, is always visible, and its
+/// last cell is repeated in full as a note below the table. The note may use the lines that the rows leave
+/// free, or half of the height if that is more.
 pub(super) fn lines(
     columns: &[Column],
     rows: Vec<Cells>,

@@ -34,7 +34,8 @@ impl Children {
         self.calls.get(&relay).map(|(call, _)| call)
     }
 
-    /// Returns the time at which a task's paused child must resume in order to cancel a subtask.
+    /// Returns the earliest deadline of the relayed calls that a task's paused child is waiting for. The
+    /// child must resume at that time to cancel the caller.
     pub fn deadline(&self, task_id: TaskId) -> Option<Timestamp> {
         let ChildPhase::Paused(relays) = &self.of.get(&task_id)?.phase else {
             return None;
@@ -90,7 +91,7 @@ impl JobState {
         self.tasks.get(&relay)?.steps.get(*seq)
     }
 
-    /// Whether a relay task serves the latest run of its caller, in a child that has not ended.
+    /// Whether a relay task is the one for its caller's latest run, in a child that has not ended.
     pub fn is_current_relay(&self, relay: TaskId) -> bool {
         let current = || {
             self.children

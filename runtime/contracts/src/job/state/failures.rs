@@ -73,7 +73,7 @@ impl FailureIndex {
         let is_decided = job.calls.get(*call_id).is_some_and(|call| {
             call.state == CallState::Denied && (call.rule.is_some() || call.settled_by.is_some())
         });
-        // A denial does not count as a failure, except in a table job, because it leaves the row incomplete.
+        // A denied call is not a failure, except in a table job, where it leaves the row incomplete.
         if !is_decided || job.table().is_some() {
             let failures = self.tools.entry(tool.clone()).or_default();
             failures.calls += 1;

@@ -1,7 +1,8 @@
 //! A job's effect ledger, folded from its tool call events.
 //!
-//! Invariant: a task that ends or restarts leaves no call open. A call that may have been sent is then in doubt, and
-//! one that was not sent is withdrawn. The fold derives both, so no code path that ends a task can forget them.
+//! Invariant: a task that ends or restarts leaves no call open. A call that may have been sent becomes in
+//! doubt, and one that was not sent is withdrawn. Both transitions are derived here and need no event, so no
+//! code path that ends a task can omit them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -53,7 +54,7 @@ pub struct LedgerEntry {
     pub sent_at: Option<Timestamp>,
     /// Digest of the tool's result text.
     pub result: Option<Digest>,
-    /// The earlier call that supplied this call's outcome.
+    /// The earlier call whose outcome was reused for this one.
     pub replays: Option<ToolCallId>,
     /// The call that this one compensates.
     pub undoes: Option<ToolCallId>,
@@ -89,14 +90,16 @@ impl LedgerEntry {
         self.is_in_effect() && matches!(self.effect, EffectClass::Irreversible) && !self.is_acknowledged
     }
 
-    /// Whether a quorum has approved the call's arguments under this `binding` of tool and rule.
+    /// Whether a quorum has approved the call's arguments under `binding`, the hash of the tool's version and
+    /// the deciding rule.
     pub fn is_approved(&self, binding: Digest) -> bool {
         self.approval.as_ref().is_some_and(|approval| {
             approval.terms.binding == binding && approval.approved_by.len() >= approval.terms.quorum as usize
         })
     }
 
-    /// Replaces the approval request. Each id is also derived from the previous one, so an id never recurs.
+    /// Replaces the approval request. The new id is derived in part from the previous one, so ids never
+    /// repeat.
     fn request_approval(&mut self, terms: ApprovalTerms) {
         let earlier = self.approval.as_ref().map(|approval| approval.approval_id);
         let approval_id = ApprovalId::derive(
@@ -134,7 +137,7 @@ impl LedgerEntry {
                 self.request_approval(terms.clone());
                 CallState::Waiting
             }
-            // A decision on a resend must not hide that the first send may have happened.
+            // Stay `Prepared` when a resend is allowed, because the first send may have taken effect.
             (_, None) if self.state == CallState::Prepared => CallState::Prepared,
             (_, None) => CallState::Allowed,
         };
@@ -209,7 +212,7 @@ pub struct EffectLedger {
     /// Entries that the last event changed.
     #[serde(skip)]
     changed: Vec<usize>,
-    /// Entry positions, under every deduplication key that they have had.
+    /// Entry positions by deduplication key. An entry stays listed under every key that it has had.
     #[serde(default)]
     by_once: BTreeSet<(Digest, usize)>,
     /// The number of ledger entries when each task last edited its workspace.
@@ -411,7 +414,8 @@ impl EffectLedger {
 
     fn replay(&mut self, task_id: TaskId, call_id: ToolCallId, seq: u32, of: ToolCallId) {
         let Some(original) = self.get(of) else {
-            // The original call belongs to the fork's parent.
+            // The original call is not in this ledger, because it belongs to the job that this one was forked
+            // from.
             return self.update(call_id, |entry| {
                 entry.state = CallState::Replayed;
                 entry.replays = Some(of);

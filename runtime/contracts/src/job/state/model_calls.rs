@@ -39,8 +39,8 @@ impl TaskState {
         self.fallbacks.iter().any(|fallback| fallback.to == *model)
     }
 
-    /// Whether a lowered output limit has truncated one of the task's responses, so that lowering it again would waste
-    /// money.
+    /// Whether a lowered output limit has already truncated one of the task's responses. Lowering the limit
+    /// again would then waste money.
     pub fn needs_full_limit(&self) -> bool {
         let details = self.steps.iter().filter_map(|step| step.details.as_ref());
         let mut warnings = details.flat_map(|details| &details.warnings);
@@ -67,7 +67,7 @@ impl JobState {
         }
         let task = &mut self.tasks[position];
         task.estimated |= step.kind.is_estimated();
-        // A failed try is charged zero steps.
+        // A failed try costs zero steps, and does not count as a response from the fallback.
         if matches!(step.kind, StepKind::Model { .. })
             && step.cost.steps > 0
             && let Some(fallback) = task.fallbacks.last_mut()

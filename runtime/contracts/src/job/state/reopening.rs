@@ -155,8 +155,8 @@ impl JobState {
         }
     }
 
-    /// Whether a node's output is work, as opposed to a listing of the inputs. Tasks that read documents are notified
-    /// of changes to them separately.
+    /// Whether a node produces work of its own, as opposed to listing the inputs. Changes to documents are
+    /// propagated separately to the tasks that read them.
     fn produces_work(&self, index: usize) -> bool {
         let node = self.plan.as_ref().and_then(|plan| plan.nodes.get(index));
         node.is_some_and(|node| !node.lists_inputs())
@@ -180,7 +180,8 @@ impl JobState {
                 self.outdate(builder);
             }
             if is_list {
-                // A `list` node only points at the list: maps over it read this node's output.
+                // A `list` node only refers to an array in this node's output, so the maps over it are
+                // outdated too.
                 self.outdate_dependents(builder);
             }
         }

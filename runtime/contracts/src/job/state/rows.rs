@@ -20,8 +20,9 @@ pub struct RowsState {
     pub retries: u32,
     /// Whether a retry has changed the model.
     pub has_other_model: bool,
-    /// The spec under which all rows first ran, if another model now retries the failed ones. Retried results count for
-    /// that spec, so that repeating the same command does not pay for them again.
+    /// The spec with which all rows first ran, if a different model is retrying the failed ones. Retried
+    /// results are cached under this spec, so that repeating the original command does not pay for them
+    /// again.
     pub first_pass: Option<Arc<JobSpec>>,
     of_children: RowCounts,
 }

@@ -1,7 +1,7 @@
 //! Model escalation within a task: if checks reject one model's work, a larger model on the list takes over.
 //!
-//! As after a reopening, the new model does not inherit the previous model's steps, versions, reviews or lost attempts.
-//! Spending does carry over, so a list of models does not increase the task's budget.
+//! As when a task is reopened, the new model does not inherit the previous model's steps, versions, reviews,
+//! crashes or stalls. Spending does carry over, so escalation does not increase the task's budget.
 
 use serde::{Deserialize, Serialize};
 
@@ -63,12 +63,13 @@ impl TaskState {
         tiers.filter(move |rejected| rejected.times == times)
     }
 
-    /// Returns the number of agents that crashed, stalled or were escalated from since the task was last reopened,
-    /// across all models.
+    /// Returns the number of agents that crashed, stalled or were replaced by an escalation since the task
+    /// was last reopened, across all models.
     ///
-    /// Each model has its own attempts, but all share the task's limit on agents.
+    /// The limit on attempts applies per model, but the task's limit on agents applies to all models
+    /// together.
     pub fn lost_agents(&self) -> u64 {
-        // The last agent of each replaced model is lost too.
+        // Also count the last agent of each replaced model.
         let before = self
             .tiers_since_reopen()
             .map(|rejected| u64::from(rejected.lost) + 1);

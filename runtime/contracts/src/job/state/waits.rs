@@ -1,7 +1,7 @@
 //! Waiting calls, and the resulting locks, leaderships and ballots.
 //!
-//! All of them belong to one conversation of a task. That conversation survives a crash, so a crash changes nothing
-//! here. A task that ends or restarts loses its waits and locks implicitly, without an event.
+//! Each belongs to a task's current conversation with its model. A conversation survives a crash, so a crash
+//! changes nothing here. A task that ends or restarts loses its waits and locks implicitly, without an event.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,7 +25,7 @@ pub struct Waits {
     locks: BTreeMap<String, Grant>,
     leaders: BTreeMap<String, Grant>,
     votes: BTreeMap<String, Ballots>,
-    /// For each task, its reopen count at the time and the cost of its subtasks.
+    /// For each task, the cost of its subtasks, with the task's reopen count when that cost was recorded.
     delegated: BTreeMap<TaskId, (u32, Amount)>,
     /// Delegations queued after each task's current one. Their subtasks are already running.
     #[serde(default)]
@@ -33,7 +33,7 @@ pub struct Waits {
     /// The writes that the parent job has made or may make for each task.
     #[serde(default)]
     pub relayed_writes: BTreeMap<TaskId, Vec<EffectClass>>,
-    /// Calls by programs whose outcomes were not collected before the task's next call.
+    /// Completed calls of programs that made another call before collecting the outcome.
     #[serde(default)]
     overtaken: Vec<WaitState>,
 }
@@ -138,7 +138,8 @@ impl Waits {
         }
     }
 
-    /// Returns the token for the calling task's next grant. It is unchanged if that task still has the latest grant.
+    /// Returns the fencing token for the calling task's next grant. The token is unchanged if that task still
+    /// has the latest grant.
     pub fn next_token(&self, wait: &Wait, tasks: &JobTasks) -> u64 {
         let is_own = |grant: &Grant| grant.task_id == wait.task_id && grant.is_held(tasks, Timestamp(0));
         self.grant(&wait.wanted)

@@ -34,7 +34,8 @@ pub struct TaskCopy {
     pub merges: u32,
     /// The task's own changes on top of those merges, in order.
     pub edits: Vec<Digest>,
-    /// For a subtask's agent: the parent's copy, whose merges and edits together replace the job's merges.
+    /// For a subtask's agent: the parent's copy. Its merges and edits form the base of this copy, instead of
+    /// the job's merges.
     #[serde(skip)]
     pub upstream: Option<Box<Self>>,
 }

@@ -1,7 +1,7 @@
 //! Renders the schema of an answer as prompt instructions.
 //!
-//! Enforcing a schema does not inform the model: local servers compile it to a grammar that the model never sees, and
-//! hosted ones reject its bounds.
+//! Enforcing a schema does not show it to the model: local servers compile it to a grammar that the model
+//! never sees, and hosted providers reject its bounds.
 
 use serde_json::{Map, Value};
 

@@ -50,7 +50,8 @@ pub struct Usage {
     pub tokens_out: u64,
 }
 
-/// Breakdown of a cost: the effect of prompt caching, and the part that no provider counted.
+/// Breakdown of a cost: the effect of prompt caching, and the part for which no provider reported token
+/// counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Billing {
@@ -88,7 +89,7 @@ impl Billing {
         }
     }
 
-    /// Whether nothing was cached and everything was counted.
+    /// Whether no tokens were cached and no cost was charged at its upper bound.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -99,7 +100,7 @@ impl Billing {
 pub struct Price {
     /// The rates for prompts of ordinary length.
     pub rates: Rates,
-    /// A prompt length in tokens, and the rates for a whole request whose prompt is longer.
+    /// A threshold in prompt tokens, and the rates that apply to the whole request if its prompt exceeds it.
     pub long: Option<(u64, Rates)>,
 }
 

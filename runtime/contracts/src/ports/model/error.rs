@@ -96,7 +96,7 @@ pub enum ModelError {
     },
 }
 
-/// Formats the number of tries for an error message, in which the last error follows it.
+/// Formats the number of attempts, as the part of an error message that precedes the last error.
 fn format_attempts(attempts: u32) -> String {
     match attempts {
         1 => "once".to_owned(),

@@ -51,7 +51,7 @@ impl ModelApi {
         }
     }
 
-    /// Whether a model generates the response, unlike for token counts and embeddings.
+    /// Whether a model generates the response. False for token counts and embeddings.
     pub const fn generates(self) -> bool {
         matches!(self, Self::Chat | Self::Responses | Self::Messages)
     }

@@ -47,7 +47,7 @@ pub struct Delivery {
     pub streams_usage: bool,
     /// The ID to use if anthill generates the response.
     pub id: String,
-    /// Whether `id` is a receipt for lessons, and therefore replaces the provider's ID.
+    /// Whether `id` identifies the receipt of the lessons shown, and therefore replaces the provider's ID.
     pub is_receipt: bool,
     /// The model as the client named it.
     pub model: String,
@@ -100,7 +100,7 @@ pub struct RawReply {
 /// A part of a streamed response, for the client of the model endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RelayedChunk {
-    /// A try starts. Lists the request's hints that it ignores.
+    /// An attempt starts. Lists the request's hints that this attempt ignores.
     Begin(Vec<String>),
     /// Server-sent events that may be sent to the client immediately.
     Events(String),

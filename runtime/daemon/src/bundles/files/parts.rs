@@ -1,5 +1,5 @@
-//! Finds the tools, programs, contracts and plans ("parts") of roles that have neither a manifest nor a `roles/`
-//! directory.
+//! Finds the tools, programs, contracts and plans ("parts") that belong to roles outside a full bundle, that
+//! is, with neither a manifest nor a `roles/` directory.
 //!
 //! Such roles can be in any project, where directories with these names may contain unrelated files. A file is
 //! therefore loaded only if a role refers to it, or if it looks like a part and is in a directory of roles.
@@ -163,7 +163,8 @@ fn is_part(name: &str, bytes: Option<&[u8]>, roles: RoleSource, files: &Files) -
     }
 }
 
-/// Whether a text is a JSON Schema, or a malformed attempt at one, which must be reported and not skipped.
+/// Whether a text looks like a JSON Schema. A malformed one counts, so that it is reported instead of
+/// skipped.
 fn is_schema(text: &str) -> bool {
     const KEYWORDS: &str = "$schema $id $ref $defs $comment definitions title description default examples type properties required \
         additionalProperties patternProperties items enum const format pattern allOf anyOf oneOf not";
@@ -187,7 +188,8 @@ fn is_schema(text: &str) -> bool {
     }
 }
 
-/// Returns the lines of a file that may name a part: for a role, the keys `tools` and `anthill` of its front matter.
+/// Returns the lines of a file that may name a part. For a role, these are the `tools` and `anthill` keys of
+/// its front matter.
 fn references(path: &str, bytes: &[u8]) -> String {
     let text = text_file::decode(bytes.to_vec()).unwrap_or_default();
     let lines: Vec<&str> = match path.rsplit('.').next() {

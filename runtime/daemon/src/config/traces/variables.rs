@@ -154,7 +154,8 @@ impl<'a> OtelVariables<'a> {
 
     /// Returns the export options. Call this only if export is enabled.
     pub(super) fn options(&mut self) -> ExportOptions {
-        // If an endpoint was ignored because of its protocol, that has already produced a warning.
+        // Do not warn twice: an endpoint that was ignored because of its gRPC protocol has already produced a
+        // warning.
         let protocol = self.otlp("PROTOCOL");
         let protocol = protocol.filter(|protocol| !is_grpc(protocol) || self.otlp("ENDPOINT").is_none());
         self.choice(protocol, &["http/protobuf"]);

@@ -8,7 +8,7 @@
 //! | `secret:env:NAME`, `secret:file:PATH`, `program:NAME`, `price:MODEL` | that secret, program or price | once a job has needed it |
 //! | `path:PATH` | that path | no |
 //!
-//! A journaled job needs no bundle, because the store has its roles and their files.
+//! A journaled job does not need its bundle as a resource, because the store has its roles and their files.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -204,7 +204,7 @@ fn of_secret(secret: &SecretRef) -> String {
     format!("secret:{secret}")
 }
 
-/// Returns the secrets that a job may read. A draft runs no write.
+/// Returns the secrets that a job may read. A draft executes no writes, so it needs no secrets for them.
 fn of_secrets(spec: &JobSpec, bundle: &Bundle) -> Resources {
     let mut secrets = Resources::new();
     let mut programs = role_programs(bundle);

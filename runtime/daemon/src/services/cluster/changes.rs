@@ -95,7 +95,7 @@ impl Cluster {
             return Ok(());
         }
         let longest = self.cards().values().map(|card| card.lease_ms).max();
-        // Allow two lease periods, because the observation of a silent node may restart once.
+        // Allow two lease periods, because the timer for expiring a silent node may restart once.
         let patience = 2 * Duration::from_millis(longest.unwrap_or_default()) + GRACE;
         let waiting = async {
             let node_id = self.0.node_id;

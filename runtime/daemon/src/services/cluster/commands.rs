@@ -141,7 +141,7 @@ impl Cluster {
         seen: &mut BTreeMap<CommandId, Duration>,
         tasks: &mut JoinSet<()>,
     ) -> Result<(), StoreError> {
-        // Read the time first, so that the poll is at least as new as `polled_at`.
+        // Read `polled_at` before the poll result, so that the result is at least as new as that time.
         let polled_at = self.state().polled_at;
         let polled = Arc::clone(&self.0.polls.borrow());
         let mut wanted: Vec<_> = lock(&self.0.commands.sent).keys().copied().collect();

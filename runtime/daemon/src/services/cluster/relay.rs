@@ -22,8 +22,8 @@ use super::{Cluster, lock};
 /// The time to wait for a direct reply before the command is stored in the table.
 const DIRECT_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The time for which a handled command is remembered, in addition to two lease periods. By then its sender has stored
-/// it or lost its lease.
+/// The time for which a handled command is remembered, in addition to two lease periods. By then its sender
+/// has either stored it in the table or lost its lease.
 const DEDUP_WINDOW: Duration = Duration::from_mins(1);
 
 /// Maximum number of unread items in a feed. Further items are dropped.
@@ -215,7 +215,8 @@ impl Cluster {
                 .max()
                 .unwrap_or_default(),
         );
-        // After an outage, the table may still hold commands from before it.
+        // Also retain the commands that are still in the table, which after an outage may be older than the
+        // window.
         let open = self.0.polls.borrow().commands.clone();
         lock(&relay.handled).retain(|id, (at, _)| now < *at + DEDUP_WINDOW + 2 * lease || open.contains(id));
         lock(&relay.readers).retain(|_, reader| !reader.is_closed());

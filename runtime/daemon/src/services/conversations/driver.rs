@@ -40,7 +40,7 @@ const WRITE_WAIT_MAX: Duration = Duration::from_mins(2);
 #[expect(clippy::large_enum_variant, reason = "it is matched at once and never stored")]
 enum DriverAction {
     Append(ConversationEvent, Attachment),
-    /// Watches the job from after this frame until its run ends.
+    /// Watches the job's frames after this sequence number, until its run ends.
     Follow(JobId, u64),
     Sleep(Duration),
 }
@@ -129,7 +129,8 @@ impl ConversationService {
                     sleep(TICK / 4).await;
                 }
                 DriverAction::Follow(job_id, seq) => {
-                    // Frames are needed only to detect that another node is making progress.
+                    // Skip the frames of a local job. They are needed only to detect that another node is
+                    // making progress.
                     let from_seq = if self.node.is_leading(job_id) {
                         u64::MAX
                     } else {
@@ -142,7 +143,8 @@ impl ConversationService {
                         .await?;
                     tokio::select! {
                         _ = updates.count() => followed = Some((job_id, seq)),
-                        // Another node may have stopped the turn and then failed before it cancelled the job.
+                        // Check again periodically: another node may have stopped the turn and then failed
+                        // before it cancelled the job.
                         _ = tokio::time::timeout(5 * TICK, changed) => {}
                     }
                 }
@@ -180,7 +182,8 @@ impl ConversationService {
             None
         };
         log.append(event, attachment).await?;
-        // Another node may have failed the turn because its own submission was rejected.
+        // Another node may have ended the turn because its own submission was rejected, which would leave
+        // this node's job without a turn.
         if let Some(job_id) = submitted
             && log
                 .state
@@ -201,8 +204,8 @@ impl ConversationService {
         Ok(())
     }
 
-    /// Submits the turn's job. A stopped turn is submitted too, because that is the way to find a job that it may
-    /// already have.
+    /// Submits the turn's job. A stopped turn is submitted too, because only the idempotent submission can
+    /// find a job that the turn already has.
     async fn submit(
         &self,
         address: &ConversationAddress,
@@ -228,7 +231,8 @@ impl ConversationService {
             spec.labels
                 .insert(JobSpec::RESTORED_LABEL.to_owned(), "true".to_owned());
             let key = key.clone();
-            // If the restored backup already contains the job, it has no label, so submit again without one.
+            // If the restored backup already contains the job, that job lacks the restore label and the
+            // submission is rejected as different. It is then resubmitted without the label.
             submitted = Some(control.submit(Submission { spec, key }).await).filter(
                 |result| !matches!(result, Err(problem) if problem.code == &codes::SUBMISSION_DIFFERS),
             );
@@ -238,7 +242,8 @@ impl ConversationService {
             None => control.submit(Submission { spec, key }).await,
         };
         let submitted = submitted.map_err(|problem| {
-            // The error may reveal details of the operator's files that the submitter may see but the sender may not.
+            // Shorten the error, which may reveal details of the operator's files that the job's submitter
+            // may see but the message's sender may not.
             if problem.code != &codes::BUNDLE_INVALID || turn.submitter() == turn.sender.caller {
                 return problem;
             }
@@ -303,7 +308,8 @@ impl ConversationService {
                 }
                 None => DriverAction::Follow(job_id, row.seq),
                 Some(ReasonCode::Interrupted) if detail != STRANDED => DriverAction::Follow(job_id, row.seq),
-                // Nobody is expected to resume these jobs, and they would block the queued messages.
+                // End the turn: nobody is expected to resume such a job, and it would block the queued
+                // messages.
                 Some(reason) if reason.ends_partial() || matches!(reason, ReasonCode::BudgetExhausted(_)) => {
                     DriverAction::Append(
                         ConversationEvent::Stopped { to: turn.to, detail },

@@ -30,7 +30,7 @@ type LiveTextSender = Arc<watch::Sender<Option<RunText>>>;
 /// The text that one run of a job has written so far.
 struct RunText {
     text: String,
-    /// The length of the preface.
+    /// The length of the preface, the text that was shown alongside tool calls.
     preface_len: usize,
     is_interrupted: Arc<dyn Fn() -> bool + Send + Sync>,
 }

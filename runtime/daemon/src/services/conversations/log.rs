@@ -26,8 +26,8 @@ pub(super) const LOGS: ControlSpace = ControlSpace::ConversationLogs;
 const PAGE_ROWS: usize = 64;
 const SNAPSHOT_ENTRIES: u64 = 32;
 
-/// The number of entries that are read individually before falling back to a listing. There are usually no more, and a
-/// listing would read rows beyond the log.
+/// The number of entries that are read individually before falling back to a listing. There are usually no
+/// more than this, and a listing would read rows beyond the log.
 const SINGLE_READS: u64 = 3;
 
 /// The size and age limits of the state cache.
@@ -258,8 +258,8 @@ impl ConversationLogs {
         Ok(records)
     }
 
-    /// Writes a value of any size. One that exceeds the row limit is stored in chunks, and the row contains their name
-    /// prefix.
+    /// Writes a value of any size. A value that exceeds the row limit is stored in chunks, and the row
+    /// contains the prefix of the chunks' names.
     pub(super) async fn save(
         &self,
         address: &ConversationAddress,
@@ -328,7 +328,8 @@ impl ConversationLogs {
     /// the start of their body.
     async fn remove_responses(&self, address: &ConversationAddress) -> Result<(), StoreError> {
         let start = format!(r#"{{"key":{},"seq":"#, serde_json::json!(address.key));
-        // A caller with access to all tenants acts as the default tenant.
+        // Callers with access to all tenants act as the default tenant, but their responses are stored
+        // without a tenant.
         let of_all = (address.tenant == TenantId::default()).then_some(None);
         for tenant in of_all.into_iter().chain([Some(&address.tenant)]) {
             let prefix = response_cache::tenant_prefix(tenant);

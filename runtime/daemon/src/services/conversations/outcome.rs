@@ -114,8 +114,8 @@ impl ConversationService {
             }
             end.calls.push(call);
         }
-        // Limit the calls to an eighth of the context, at four bytes per token. That is half the threshold for a
-        // summary.
+        // Limit the calls to an eighth of the context window, at four bytes per token. That is half the size
+        // at which the history is summarized.
         truncate_calls(
             &mut end.calls,
             feedback

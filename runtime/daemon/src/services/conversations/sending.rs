@@ -142,8 +142,8 @@ impl ConversationService {
         self.jobs.control(caller).forecast(turn).await.map(drop)
     }
 
-    /// Returns the existing entry of a message with the same ID, if any. The first attempt to append a message stores
-    /// the position from which retries search.
+    /// Returns the existing entry of a message with the same ID, if any. The first attempt to append a
+    /// message stores the log's current position, and retries search from there.
     async fn find_duplicate(
         &self,
         log: &ConversationLog<'_>,

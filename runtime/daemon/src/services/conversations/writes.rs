@@ -15,7 +15,8 @@ use super::{ConversationService, TICK};
 use crate::boot::mcp::client::OpenControl;
 use crate::services::rows;
 
-/// Small, because most conversations have no such rows and a page reads past the last one.
+/// The number of rows read per page. It is small because most conversations have no such rows, and the last
+/// page reads beyond them.
 const PAGE_ROWS: usize = 4;
 
 fn prefix(address: &ConversationAddress) -> String {

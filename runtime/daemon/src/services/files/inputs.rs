@@ -123,8 +123,8 @@ pub(crate) fn resolve_within(root: &Path, below: &Path) -> Option<(PathBuf, Path
 }
 
 impl DaemonFiles {
-    /// Returns the function that a cluster node uses to open inputs. With a patient handle, it waits until an outage
-    /// ends.
+    /// Returns the function that a cluster node uses to open inputs. If `database` retries during an outage,
+    /// the function waits until the outage ends.
     pub(crate) fn open_sources(&self, serve: LiveConfig, database: &Database) -> Option<OpenSources> {
         let files = self.clone();
         let store = self.shared.as_ref()?.with_database(database.clone());

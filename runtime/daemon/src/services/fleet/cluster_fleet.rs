@@ -138,7 +138,8 @@ impl ClusterFleet {
         );
     }
 
-    /// Reads the archived facts that gossip may not deliver: the last facts of a departed node, and announced facts.
+    /// Reads archived facts whenever the live nodes or the fleet's control rows change. Gossip may not
+    /// deliver the last facts of a departed node, or facts announced through those rows.
     async fn catch_up(&self, knowledge: &KnowledgeHandle) {
         let mut polls = self.cluster.polls();
         let mut seen = None;

@@ -84,7 +84,8 @@ impl GatewayInner {
         };
         spec.work.answer_tokens_max = limit.clamp(spec.work.answer_tokens_max, WorkSpec::ANSWER_TOKENS_MAX);
         let users = call.question.raw.as_deref().map(end_users_of).unwrap_or_default();
-        // Clients sent these fields before jobs had end users, so their calls must not fail during an upgrade.
+        // Clients already sent user fields before jobs had end users, so ignore the fields during an upgrade
+        // instead of failing the call.
         if let Some((user, aliases)) = users.split_first()
             && self.parts.cluster.has_format(LABELS_FORMAT).await?
         {
@@ -165,7 +166,8 @@ impl GatewayInner {
                 && model.provider() != vendor_of(request)
                 && !self.parts.models.would_disclose(address, model)
         };
-        // A gateway may be configured as one provider for each protocol.
+        // Several providers may share the address, because a proxy can be configured as one provider per
+        // protocol.
         let at_address = self.parts.models.providers_at(address);
         let is_at_address = |model: &ModelName| at_address.iter().any(|name| name == model.provider());
         if !model
@@ -309,7 +311,7 @@ impl GatewayInner {
             }
             let end = self.wait_for_success(&caller, job_id).await;
             match self.recorded_reply(&caller, job_id).await {
-                // A provider's refusal fails the job, and is the reply to each of its requests.
+                // A provider's refusal fails the job, and is returned to every request for that job.
                 Ok(reply) if reply.is_refusal() => Ok(AskReply::from(&reply)),
                 recorded => end.and(recorded).map(|reply| AskReply::from(&reply)),
             }

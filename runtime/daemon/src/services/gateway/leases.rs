@@ -80,7 +80,7 @@ impl Lease {
             Some((known, _)) if *known != digest => {
                 return Err(invalid(&format!("number {n} was used for another message")));
             }
-            // A cached instruction to run a step is invalid once the lease has ended.
+            // A cached response that tells the worker to run a step is invalid once the lease has ended.
             Some((_, slot)) if matches!(word, ProgramMessage::Step(_)) => {
                 return renewed.map(|()| Arc::clone(slot));
             }

@@ -127,7 +127,8 @@ fn build_archive(role: &RoleDeclaration, history: &str) -> Result<Vec<u8>, UserE
     if role.card.is_none()
         && let Some(own) = front["anthill"].as_object_mut()
     {
-        // Omit the key, so that the content address of a role without a card does not change.
+        // Omit the `card` key, so that a role without a card has the same content address as in earlier
+        // releases.
         own.remove("card");
     }
     let review = if role.check { "review = true\n" } else { "" };

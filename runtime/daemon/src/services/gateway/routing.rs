@@ -207,7 +207,8 @@ impl GatewayInner {
                 None => {}
             }
         }
-        // Limit the requests, because tokens can name any number of nonexistent nodes.
+        // Limit the number of requests to unknown nodes, because tokens can name any number of nonexistent
+        // ones.
         let cards = self.parts.cluster.cards();
         let mut asked = Vec::new();
         for (count, (node, tokens)) in elsewhere.into_iter().enumerate() {

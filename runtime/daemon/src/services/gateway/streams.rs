@@ -1,5 +1,5 @@
-//! Streams a model call that another node makes. The final reply repeats all parts, so a part that the link loses is
-//! only delayed.
+//! Streams a model call that another node makes. The final reply repeats all parts of the stream, so a part
+//! that the link loses still arrives, only later.
 
 use std::sync::{Arc, Mutex};
 

@@ -77,8 +77,8 @@ impl Collector {
             }
             let mut sizes = store.sizes(tenant.clone()).await?;
             if !is_current {
-                // Stale read models still count removed jobs, so each round would free those bytes again by removing
-                // other jobs.
+                // Stale read models still count removed jobs. Exclude them, or each round would remove
+                // further jobs to free the same bytes again.
                 let removed = store
                     .jobs_without_journal(sizes.keys().copied().collect())
                     .await?;
@@ -123,7 +123,7 @@ impl Collector {
         while let Some(page) = pages.next_page(store).await? {
             let parents = page.iter().filter_map(JobRow::parent).collect();
             let removed_parents = store.jobs_without_journal(parents).await?;
-            // The journal is the only record of a write in doubt.
+            // Retain a job with a write in doubt, because its journal is the only record of that write.
             for job in page.into_iter().filter(|job| job.effects.in_doubt == 0) {
                 let parent = job.parent();
                 let root = parent.unwrap_or(job.job_id);

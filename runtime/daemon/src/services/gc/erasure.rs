@@ -175,7 +175,8 @@ impl Collector {
         mut selection: ErasureSelection,
         conversations: &StoredConversations,
     ) -> Result<ErasureSelection, UserError> {
-        // A conversation may have started another turn before it was deleted.
+        // Select the jobs again if there were conversations, because one may have started another turn before
+        // it was deleted.
         let mut is_current = conversations.count() == 0;
         for _ in 0..PASSES_MAX {
             let open: Vec<_> = selection
@@ -214,14 +215,15 @@ impl Collector {
         let arguments = &self.arguments;
         let ids: BTreeSet<JobId> = selection.jobs.keys().copied().collect();
         self.defer_for_absent(&selection.lesson_sources).await?;
-        // Remove the jobs that were only shown the lessons first, because they cannot be found once the lessons are
-        // gone.
+        // First remove the jobs that were only shown the erased lessons, because they cannot be found once
+        // the lessons are gone.
         for (job_id, job) in selection
             .jobs
             .iter()
             .filter(|(job_id, _)| !is_lesson_source(&selection.lesson_sources, **job_id))
         {
-            // Their own lessons remain, and a later erasure of their end user must be able to find them.
+            // The lessons that these jobs produced remain, and a later erasure of their end user must be able
+            // to find them.
             self.record_lesson_source(*job_id, &self.ancestors(*job_id).await?)
                 .await?;
             self.remove_job(*job_id, job).await?;
@@ -252,7 +254,7 @@ impl Collector {
         }
         arguments.store.sweep().await?;
         self.resume_after_freeing().await;
-        // A node may have left in the meantime.
+        // Defer again, because a node may have left in the meantime.
         self.defer_for_absent(&selection.lesson_sources).await?;
         let clearing = async {
             self.on_all_nodes(ErasureStep::Clear(tenant.cloned())).await?;
@@ -293,7 +295,7 @@ impl Collector {
         Ok(lessons.erase_orphaned_tasks(teachers.clone()).await?)
     }
 
-    /// Removes idempotency keys, stored responses and undelivered notices.
+    /// Removes idempotency keys, stored responses, undelivered webhooks and MCP logins.
     async fn remove_rows(&self, jobs: &BTreeSet<JobId>, tenant: Option<&TenantId>) -> Result<(), UserError> {
         let control = &*self.arguments.control;
         for space in [

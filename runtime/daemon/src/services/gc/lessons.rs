@@ -1,7 +1,7 @@
 //! The node-local part of an erasure: the node's knowledge, receipts and cached files.
 //!
-//! Lessons outlive their jobs. Before a job that produced lessons is collected, a row therefore records the subjects
-//! that it belonged to.
+//! Lessons outlive their jobs. So before a job that produced lessons is collected, a row records the erasure
+//! subjects that the job belonged to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -116,8 +116,8 @@ impl Collector {
         Ok(self.arguments.knowledge.commit(batch).await?)
     }
 
-    /// Periodically clears this node of the lessons and tasks that were erased here or on a peer, until the future is
-    /// dropped.
+    /// Periodically removes this node's copies of the lessons and tasks that were erased here or on a peer,
+    /// until the future is dropped.
     pub(crate) async fn follow_erasures(self: Arc<Self>) {
         let mut cleared = ErasedSignals::new();
         let mut cleared_tasks = TaskErasures::new();

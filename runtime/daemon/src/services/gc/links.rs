@@ -1,5 +1,5 @@
-//! Provenance links for data that does not name its own source: a recall comes from an end user or a call, and a
-//! reflection from a recall.
+//! Provenance links, which record the source of data that does not name it. A recall comes from an end user
+//! or a model call, and a reflection job from a recall.
 //!
 //! A recall is identified by the job ID of its receipt, which is also stored in the lessons learned from it.
 
@@ -18,8 +18,8 @@ use anthill_contracts::ports::store::StoreError;
 use super::{Collector, retention_cutoff};
 use crate::services::rows;
 
-/// The control space of links. Older nodes expect a list of strings in each of its rows, and ignore rows that are not
-/// named after a job.
+/// The control space of links. Older nodes expect a list of strings in each row of this space, and ignore
+/// rows that are not named after a job.
 const SPACE: ControlSpace = ControlSpace::Teachers;
 const PREFIX: &str = "link/";
 const LINKS_PER_PAGE: usize = 1000;
@@ -122,8 +122,8 @@ impl Collector {
         }
     }
 
-    /// Returns the recalls found in the recorded responses of these calls. Earlier releases stored no other link to
-    /// them.
+    /// Returns the recalls found in the recorded responses of these calls. In data from earlier releases, the
+    /// response is the only link to a recall.
     pub(super) async fn recorded_recalls(&self, calls: Vec<JobId>) -> Result<Vec<JobId>, StoreError> {
         let store = &self.arguments.store;
         let mut recalls = Vec::new();

@@ -23,7 +23,8 @@ fn prefix(node: u64) -> String {
     format!("missed/{node:016x}/")
 }
 
-/// Whether `card` belongs to this fleet member and its version is new enough to erase all of its copies.
+/// Whether `card` belongs to the fleet member with this number or name, and that node's version is new enough
+/// to erase all of its copies.
 fn can_erase_as(card: &NodeCard, node: u64, name: &str) -> bool {
     // A node that has just started has not published its number yet.
     (card.fleet_number == node || card.fleet_number == 0 && card.name == name)
@@ -49,7 +50,8 @@ impl Collector {
 
     /// Stores an erasure for each absent node to apply later.
     pub(super) async fn defer_for_absent(&self, teachers: &ErasureFilter) -> Result<(), UserError> {
-        // Limit a tenant's erasure to the present, because the tenant may be in use again when the node returns.
+        // A tenant's erasure covers only data up to now, because the tenant may be in use again when the node
+        // returns.
         let until = teachers.jobs.is_none().then(|| self.arguments.clock.now().0);
         let jobs: Vec<_> = teachers.jobs.iter().flatten().copied().collect();
         for (node, _) in self.absent_nodes().await? {

@@ -54,7 +54,8 @@ impl<K: Ord, T: Clone + Send + Sync + 'static> BackgroundRounds<K, T> {
         }))
     }
 
-    /// Waits a limited time for round `asked`, or else the round in progress, or else a new round that runs `work`.
+    /// Waits a limited time for the outcome of the last round for `key`, if that has the number `asked` or is
+    /// in progress. Otherwise first starts a new round that runs `work`.
     pub(super) async fn outcome<C>(
         &self,
         key: K,

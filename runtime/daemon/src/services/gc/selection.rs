@@ -34,7 +34,7 @@ pub(super) struct ErasureCandidate {
     origin: Option<JobId>,
     /// Whether this is a reflection job, which may have been given lessons to rewrite.
     is_reflection: bool,
-    /// Whether this is one of the tenant's reflections on a recall.
+    /// Whether this is one of the tenant's reflection jobs about a recall.
     is_recall_reflection: bool,
 }
 
@@ -398,7 +398,8 @@ impl Collector {
                     ErasureSubject::Tenant(_) => false,
                     _ => row.tenant == tenant_of(caller, subject) && !row.job_id.is_call(),
                 };
-                // In a cluster, a row written by the previous version has neither field, so read them from the journal.
+                // In a cluster, a row written by the previous version lacks `user` and `conversation`, so
+                // read them from the journal.
                 if may_be_named && row.user.is_none() && row.conversation.is_none() {
                     let first = self.first_frame(row.job_id).await?;
                     let context = first

@@ -16,8 +16,8 @@ use tracing::{error, info, warn};
 
 use super::{ReadinessCondition, Vitals};
 
-/// The check stages, each with the maximum time for which it may delay readiness at startup. After that, a large store
-/// is checked while it serves requests.
+/// The check stages, each with the maximum time for which it may delay readiness at startup. After that time,
+/// the check continues while the store serves requests.
 const STAGES: [(CheckStage, Duration); 2] = [
     (CheckStage::Pages, Duration::from_secs(5)),
     (CheckStage::Contents, Duration::from_secs(1)),
@@ -100,7 +100,8 @@ pub(super) async fn watch(vitals: Vitals, store: Arc<SqliteStore>) {
         damage: None,
     };
     if watcher.store.was_closed_cleanly() {
-        // After a clean shutdown, report ready before checking: the daemon would be ready had it not been stopped.
+        // After a clean shutdown, report ready before checking, because the daemon would still be ready if it
+        // had kept running.
         watcher.report();
         sleep(POLL_INTERVAL).await;
     }

@@ -53,7 +53,8 @@ impl HoldServiceInner {
             let version = row.version;
             current.insert(row.name, StoredHold { version, kill });
         }
-        // The restore time is stored before a restore's holds, and must be loaded before they are lifted.
+        // Load the restore time here: it is stored before a restore's holds, and must be in memory before
+        // they are lifted.
         self.holds
             .set_restored_at(super::restored_at(&*self.control).await?);
         *applied = current;

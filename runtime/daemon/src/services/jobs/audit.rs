@@ -229,7 +229,7 @@ fn call_from_entry(entry: CallRow, since: Option<Timestamp>) -> AuditedCall {
     }
 }
 
-/// Converts a tool step to an audited call that no rule applied to.
+/// Converts a tool step that has no ledger entry to an audited call, which was allowed without a policy rule.
 fn call_from_step(job: &JobRow, step: StepRow) -> Option<AuditedCall> {
     let StepKind::Tool { call_id, tool, ok } = step.kind else {
         return None;

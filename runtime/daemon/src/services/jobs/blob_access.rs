@@ -153,7 +153,7 @@ impl BlobReferences {
             self.addresses.insert(address);
             link = match store.blob(address).await {
                 Ok(body) => predecessor(&body),
-                // A request for this link will report the error.
+                // End the chain here. A request for this blob will report the error.
                 Err(StoreError::NoBlob { .. } | StoreError::Corrupt { .. }) => None,
                 Err(error) => return Err(error),
             };

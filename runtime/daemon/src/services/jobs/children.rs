@@ -81,7 +81,7 @@ impl JobService {
     async fn pick_node(&self, order: &ChildOrder) -> Result<NodeId, UserError> {
         let shared = &self.shared;
         let mut needs = shared.needs(self.child_spec(order).await?).await?;
-        // A card may not list these, so the chosen node checks them itself.
+        // A node's card may not list these kinds of resource, so the chosen node checks them itself.
         needs.retain(|need| {
             !["program:", "path:", "script:", "secret:", "price:"]
                 .iter()

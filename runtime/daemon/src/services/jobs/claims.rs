@@ -82,7 +82,8 @@ impl ClaimLoop {
         if (!cluster.is_shared() || cluster.is_leader()) && std::mem::replace(&mut self.hour, hour) != hour {
             self.runs.spawn(wakeup::wake_held(Arc::clone(&shared)));
         }
-        // A claim that lacks a tenant's limit would take jobs from its queue out of order.
+        // Include the limit of every tenant that has a queue. A claim without it would take jobs from that
+        // queue out of order.
         self.limited_tenants.extend(shared.admission.queues().into_keys());
         if !cluster.is_shared() {
             self.claim(JobSlotPool::Resumed, usize::MAX, shared.crash_loop.offers())
@@ -160,7 +161,8 @@ impl ClaimLoop {
         };
         let mut rows = shared.cluster.patient().claim(claim.clone()).await?;
         if rows.iter().any(is_new_suspect) {
-            // Claim the remaining jobs too: only a node that has all of them can see whether there are other suspects.
+            // Claim the remaining due jobs too: only a node that has all of them can see whether there are
+            // other suspects.
             let jobs_max = free.saturating_sub(rows.len());
             let rest = shared.cluster.patient().claim(JobClaimRequest {
                 jobs_max,
@@ -173,13 +175,14 @@ impl ClaimLoop {
         let count = rows.len();
         for row in rows {
             let most = shared.admission.jobs_max(&row.tenant);
-            // The claim did not apply this tenant's limit. The next one does.
+            // The claim may not have known this tenant's limit. Record the tenant, so that the next claim
+            // applies it.
             let is_unchecked = most.is_some() && !claim.tenant_jobs_max.contains_key(&row.tenant);
             if is_unchecked {
                 self.limited_tenants.insert(row.tenant.clone());
             }
             let place = if row.job_id.is_call() {
-                // The slot that it was claimed for is still free.
+                // A plain call uses the call pool, so the job slot that it was claimed for is still free.
                 shared.claim_wakeup.notify_one();
                 shared.call_slots.take(JobSlotPool::All, &row.tenant, None).ok()
             } else {

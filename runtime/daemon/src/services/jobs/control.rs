@@ -40,7 +40,7 @@ impl CallerJobControl {
             .await
     }
 
-    /// Rejects forking a steered turn, because the fork would run without the messages that joined it.
+    /// Rejects forking a turn that received steering messages, because the fork would run without them.
     async fn reject_steered(&self, job_id: JobId) -> Result<(), UserError> {
         let job = self.0.local.scope.authorize(job_id).await?;
         let is_turn = job.spec().await?.is_some_and(|spec| spec.conversation.is_some());
@@ -77,8 +77,8 @@ impl CallerJobControl {
     ) -> Result<Option<JobEnd>, UserError> {
         let JobRouter { local, tasks } = &self.0;
         let logging = self.audit(command, job_id);
-        // Otherwise log first: a request may reach a running lead without the lock, and in a cluster the change may go
-        // to another node.
+        // Log under the job's lock if possible. Otherwise log first: a request may reach a running lead
+        // without the lock, and in a cluster the change may go to another node.
         if !local.shared.cluster.is_shared() && !matches!(change, JobMutation::Request(_)) {
             return local.change(tasks, job_id, change, logging).await;
         }
@@ -96,7 +96,8 @@ impl CallerJobControl {
         calls::reload(&self.0.local.scope, call).await
     }
 
-    /// Records a command on a job in the audit log. The journal has only who submitted the job and who answered it.
+    /// Records a command on a job in the audit log. The journal records only who submitted the job and who
+    /// answered its requests.
     async fn audit(&self, command: &str, job_id: JobId) -> Result<AuditedRequest, UserError> {
         self.audit_object(command, &job_id.to_string(), job_id).await
     }

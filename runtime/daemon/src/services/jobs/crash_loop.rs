@@ -35,7 +35,7 @@ use super::{JobServiceInner, suspects};
 /// The name of the row.
 const ROW: &str = "open";
 
-/// Maximum number of startup rows: this one, and the one that earlier versions wrote.
+/// Maximum number of startup rows: the current row, and the one that earlier versions wrote.
 const ROWS: usize = 2;
 
 /// The number of consecutive daemon crashes after which a job that ran during each, without progress, becomes a
@@ -49,10 +49,11 @@ const MARKS_MAX: usize = 1_900;
 /// The uptime after which a crash is no longer blamed on the jobs that were resumed at startup.
 const STABLE_UPTIME: Duration = Duration::from_hours(24);
 
-/// The minimum time for which the daemon must stay up with or without a group of jobs for that to count as evidence.
+/// The minimum time for which the daemon must stay up, with or without a group of jobs, before that uptime
+/// counts as evidence.
 const OBSERVATION_MIN: Duration = Duration::from_secs(4);
 
-/// The uptime at which the uptime is first recorded.
+/// The uptime at which the first checkpoint is written.
 const FIRST_CHECKPOINT: Duration = Duration::from_secs(1);
 
 /// The pause detail of a quarantined job.
@@ -69,7 +70,7 @@ struct StartupRecord {
     on: Vec<ResumeMark>,
     /// The suspects that wait until the daemon has stayed up with the jobs in `on`.
     held: Vec<ResumeMark>,
-    /// The uptime for which each group of suspects waits.
+    /// The time for which the daemon must stay up before the next group of suspects is resumed.
     patience: Duration,
     /// The recorded uptime since the current group was resumed.
     lived: Duration,
@@ -155,8 +156,8 @@ impl StartupRecord {
         groups
     }
 
-    /// Clears the jobs resumed so far, because the next group is about to start and `left` still waits. Returns how
-    /// long the daemon must stay up with that group.
+    /// Resets the record for the next group of jobs; `left` are the groups that still wait after it. Returns
+    /// how long the daemon must stay up with that group.
     fn start_next_group(&mut self, left: &VecDeque<Vec<ResumableJob>>) -> Duration {
         self.on.clear();
         self.lived = Duration::ZERO;
@@ -175,7 +176,7 @@ impl StartupRecord {
     }
 }
 
-/// Returns a job's entry in the record, or `None` if other jobs are the suspects.
+/// Returns a job's entry for the record, or `None` if only other jobs are suspected.
 fn mark_of(job: &ResumableJob) -> Option<ResumeMark> {
     Some((job.job_id, job.progress, job.deaths?))
 }
@@ -186,7 +187,7 @@ fn index_crash_counts(marks: &[ResumeMark]) -> BTreeMap<(JobId, u64), u32> {
     marks.iter().map(state).collect()
 }
 
-/// Returns the uptime at which it is next recorded. The uptime doubles each time, so a day costs few writes.
+/// Returns the uptime of the next checkpoint. It doubles each time, so a day costs few writes.
 fn next_checkpoint(lived: Duration) -> Duration {
     lived.saturating_mul(2).max(FIRST_CHECKPOINT)
 }

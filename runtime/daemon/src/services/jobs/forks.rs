@@ -54,8 +54,8 @@ impl LocalJobCommands {
             .await
     }
 
-    /// Starts a live fork unless another live fork may still write. Owns the parent meanwhile, so that other nodes
-    /// cannot start one too.
+    /// Starts a live fork unless another live fork may still write. This node owns the parent meanwhile, so
+    /// that other nodes cannot start one too.
     async fn start_live(
         &self,
         parent: &JobRow,
@@ -156,7 +156,8 @@ impl LocalJobCommands {
             .with_admission(move |admission| {
                 spec.bundle.take_if(|_| request.bundle.is_some());
                 admission.check_fork(&caller, &spec)?;
-                // The inputs and the parent's bundle are journaled in a form that no caller may submit.
+                // Keep the inputs and the parent's bundle out of admission, because they are journaled in a
+                // form that no caller may submit.
                 let inputs = std::mem::take(&mut spec.inputs);
                 let kept = spec.bundle.take();
                 let admitted = admission.admit(

@@ -169,8 +169,9 @@ fn drop_defaults(value: &mut Value, default: &Value) {
     }
 }
 
-/// Whether a request matches a job that an older version recorded under the hash `known`. That hash depended on the
-/// version's fields, so if it differs, the fields that admission leaves unchanged are compared instead.
+/// Whether a request matches a job that an older version recorded under the hash `known`. That hash depends
+/// on which fields the older version had, so on a mismatch the fields that admission leaves unchanged are
+/// compared instead.
 pub(super) fn matches_legacy_record(asked: &JobSpec, known: Digest, job: &JobSpec) -> bool {
     let untraced = JobSpec {
         trace: None,

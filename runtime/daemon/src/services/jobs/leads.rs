@@ -34,9 +34,9 @@ const PAGE_ROWS: usize = 1000;
 pub(super) enum LeadProcess {
     /// The node of this process, and the other nodes of its cluster.
     Local(Arc<JobServiceInner>),
-    /// Another process, if the callback reports that one holds the data directory. That process runs a single job, so
-    /// any other job that is marked as running lost its process before it could record its end. The clock is this
-    /// process's.
+    /// Another process, if the callback reports that one has locked the data directory. That process runs a
+    /// single job, so any other job that is marked as running was left behind by a process that died. The
+    /// clock belongs to this process.
     External(Arc<dyn Fn() -> bool + Send + Sync>, Arc<dyn Clock>),
 }
 
@@ -97,8 +97,8 @@ impl LeadProcess {
         }
     }
 
-    /// Returns the tenant of a job that runs in this process. The store has every job's tenant, but would first apply
-    /// all the frames that the run has just written.
+    /// Returns the tenant of a job that runs in this process. This avoids querying the store, which would
+    /// first apply all the frames that the run has just written.
     pub(super) fn tenant(&self, job_id: JobId) -> Option<TenantId> {
         match self {
             Self::Local(shared) => shared.node.tenant_of(job_id),
@@ -106,7 +106,7 @@ impl LeadProcess {
         }
     }
 
-    /// Returns the end of a job's last run, if its journal does not record it.
+    /// Returns how a job's last run ended, if its journal does not record that.
     pub(super) fn unrecorded_end(&self, job_id: JobId) -> Option<JobEnd> {
         match self {
             // A cluster retries such a job, and eventually records the problem.
@@ -171,7 +171,8 @@ pub(super) async fn active_assignments(
 /// Returns the assignments of the given jobs that are running or about to run.
 async fn active_among(inner: &JobServiceInner, jobs: &[JobRow]) -> Result<Vec<Assignment>, StoreError> {
     let (here, others): (Vec<_>, Vec<_>) = jobs.iter().partition(|job| inner.node.is_leading(job.job_id));
-    // A job keeps its owner for a moment after it has ended or paused for a person.
+    // Ownership alone is not enough: a job keeps its owner for a moment after it has ended or paused for a
+    // person.
     let may_run =
         |job: &&JobRow| inner.is_due(job) || job.status == JobStatus::Running && inner.cluster.is_shared();
     let active = active_assignments(

@@ -144,8 +144,9 @@ impl LocalJobCommands {
         if is_call(spec) { job_id.of_call() } else { job_id }
     }
 
-    /// Submits a job under a key. A node writes the key's record while it owns the job that the record names, and before that job
-    /// exists. So if the named job has neither an owner nor a journal, no submission is in flight.
+    /// Submits a job under an idempotency key. A node writes the key's record while it owns the job ID in
+    /// that record, and before the job exists. So if that job has neither an owner nor a journal, no
+    /// submission is in flight.
     async fn submit_idempotent(
         &self,
         submissions: &IdempotencyKeys,
@@ -234,8 +235,8 @@ impl LocalJobCommands {
         Ok((job_id, None))
     }
 
-    /// Submits a job as a rollout's candidate if it was assigned to one, and otherwise, or if the candidate rejects it, as the stable
-    /// version.
+    /// Submits a job on a rollout's candidate version if it was assigned to one. Otherwise, or if the
+    /// candidate rejects the job, uses the stable version.
     async fn accept_with_rollout(
         &self,
         job_id: JobId,
@@ -323,8 +324,8 @@ impl LocalJobCommands {
         problem.in_short()
     }
 
-    /// Applies a change to a job on this node, and returns the job's end if it was cancelled. `logging` runs once the
-    /// job's lock is held.
+    /// Applies a change to a job on this node, and returns the job's final status if it was cancelled.
+    /// `logging` runs once the job's lock is held.
     pub(super) async fn change(
         self: &Arc<Self>,
         tasks: &DetachedTasks,
@@ -418,7 +419,7 @@ impl LocalJobCommands {
                     "set either `model` or `invalid`",
                 ));
             }
-            // Validate the model as for a fork, which allows the caller the same models.
+            // Reuse the validation of forks, because a caller may use the same models in both cases.
             self.fork_spec(
                 job_id,
                 ForkRequest {
@@ -532,7 +533,7 @@ impl LocalJobCommands {
                     .collect(),
             );
         }
-        // A caller with this role can only be sending feedback from a browser.
+        // A viewer gets here only by sending an end user's feedback from a browser.
         if self.caller.role == CallerRole::Viewer {
             return shared
                 .node
@@ -543,8 +544,8 @@ impl LocalJobCommands {
     }
 }
 
-/// Whether the daemon resumes a paused job automatically after a write to it. It resumes neither a CLI command's job
-/// nor one whose documents could not be read.
+/// Whether the daemon resumes a paused job automatically after a write to it. It resumes neither a CLI
+/// command's job nor one that paused with a partial result.
 fn resumes_automatically(row: &JobRow) -> bool {
     row.submitter.is_some() && !row.reason.is_some_and(ReasonCode::ends_partial)
 }

@@ -1,8 +1,8 @@
 //! Job ownership: a node acquires a job before writing to it, and releases it with its wake time.
 //!
-//! Every function here that takes a job expects the caller to hold the job's lock, so that a release never undoes a
-//! later acquisition by the same node. Writes use the patient database handle, which retries until the outcome is
-//! known, so a lost reply cannot strand a job.
+//! Every function here that takes a job expects the caller to hold the job's lock, so that a release never
+//! undoes a later acquisition by the same node. Writes use the database handle that retries until the outcome
+//! is known, so a lost reply cannot strand a job.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -28,8 +28,8 @@ const FAILURES_MAX: u32 = 3;
 /// The delay before a job that failed to run is offered to the cluster again.
 const FAILURE_DELAY: Duration = Duration::from_secs(1);
 
-/// The delay before retrying a tenant that is at its limit. A caller may see a job end just before that job is
-/// released.
+/// The delay before an acquisition is retried for a tenant that is at its limit. A caller may see a job end,
+/// and submit another, just before the first is released.
 const RELEASE_DELAY: Duration = Duration::from_millis(100);
 
 /// Determines whether a job that was paused by a hold or a tenant's budget is due when it is released.
@@ -156,8 +156,9 @@ impl JobServiceInner {
 
     /// Releases a job whose run failed for a reason that its journal does not record. Takes the job's lock itself.
     ///
-    /// A single daemon leaves the job to a person or to its next start. A cluster has no such start, and its other
-    /// nodes cannot see the problem, so it retries the job and eventually records the problem by quarantining it.
+    /// A single daemon leaves the job to a person or to its next start. A cluster never restarts as a whole,
+    /// and its other nodes cannot see the problem, so it retries the job and eventually records the problem
+    /// by quarantining it.
     pub(super) async fn release_failed(&self, job_id: JobId, tenant: &TenantId, problem: &UserError) {
         let is_shared = self.cluster.is_shared();
         let passing = [
@@ -176,7 +177,7 @@ impl JobServiceInner {
         if self.node.is_leading(job_id) {
             return;
         }
-        // Nothing else would release a job that this node still owns.
+        // Retry, because nothing else would release a job that this node still owns.
         while let Err(problem) = self.acquire(job_id, tenant).await {
             if problem.code == &codes::OWNER_CHANGED
                 || !is_shared
@@ -261,7 +262,7 @@ impl JobServiceInner {
         let is_over = job.until.is_some_and(|until| until <= now);
         let waits = job.reason == Some(ReasonCode::Held) && held == HeldJobPolicy::Wait && !is_over;
         if should_auto_resume(job, now) && !waits && !self.node.stops_again(job) {
-            // The oldest job is claimed first.
+            // Use the submission time, so that the oldest job is claimed first.
             return Some(job.submitted_at.min(now));
         }
         let is_timed = job.status == JobStatus::Paused && job.submitter.is_some() && !job.job_id.is_child();

@@ -1,5 +1,5 @@
-//! Waiting for a job's pending writes: the writes of an interrupted conversation turn, or of another run of the same
-//! keyed table.
+//! Waiting for a job's pending writes: those of an interrupted conversation turn, or those of a rival, which
+//! is another job on the same keyed table.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -34,7 +34,7 @@ impl JobService {
     /// Prevents a running job from starting writes, and returns whether it has one in flight.
     pub(crate) async fn interrupt(&self, job_id: JobId) -> Result<bool, UserError> {
         let shared = &self.shared;
-        // The owner may have died, or run an older version.
+        // A failure is only logged, because the owner may have died or may run an older version.
         if !shared.node.send_request(job_id, JobRequest::Interrupt).await?
             && let Some(owner) = shared.remote_owner(job_id).await?
             && let Err(problem) = shared.cluster.request::<_, bool>(owner, TOPIC, &job_id).await

@@ -145,8 +145,8 @@ impl JobServiceInner {
             .await
     }
 
-    /// Returns the queue limits for a new job, or `None` if it cannot be queued. The client of a plain call does not
-    /// wait, and a stopping node accepts nothing.
+    /// Returns the queue limits for a new job, or `None` if it cannot be queued. A plain call is never
+    /// queued, because its client would not wait, and a stopping node queues nothing.
     fn queue_limits(&self, job_id: JobId, tenant: &TenantId) -> Option<QueueLimits> {
         let queue_max = *self.admission.queues().get(tenant)?;
         let jobs_max = self.admission.jobs_max(tenant)?;

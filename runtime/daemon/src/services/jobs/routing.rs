@@ -108,8 +108,8 @@ impl JobRouter {
             .await
             .into_result()
         {
-            // For a name that no node knows, return the same error as a single daemon, which reveals nothing about
-            // other tenants.
+            // If no node knows a folder or bundle name, return the same error as a single daemon, which
+            // reveals nothing about other tenants.
             Err(problem) if problem.code == &codes::NO_NODE && !shared.are_advertised(&needs) => {
                 let precise = self.local.forecast(&self.tasks, spec.clone()).await.err();
                 Err(precise
@@ -143,7 +143,7 @@ impl JobRouter {
         ForwardOutcome::Replied(Err(rejection))
     }
 
-    /// Changes a job, wherever it runs. Returns the end of a cancelled job.
+    /// Changes a job, wherever it runs. Returns the job's final status if it was cancelled.
     pub(super) async fn change(
         &self,
         job_id: JobId,

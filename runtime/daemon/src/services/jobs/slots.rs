@@ -18,7 +18,8 @@ pub(super) enum JobSlotPool {
     All,
     /// Half of the slots, for the jobs that a single daemon resumes automatically. This leaves capacity for new jobs.
     Resumed,
-    /// A further eighth, for tenants without a running job, because the other slots may be held for days.
+    /// A further eighth of the slots, for tenants without a running job, because the other slots may be
+    /// occupied for days.
     Spare,
 }
 

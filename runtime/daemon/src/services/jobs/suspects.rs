@@ -1,13 +1,14 @@
 //! Crash loop protection for a cluster: the rules for jobs that may be killing their nodes.
 //!
-//! A dead node cannot report the cause, so each of its jobs counts one death, and progress clears the earlier ones.
-//! After one death, all jobs resume at once. A job whose next node also dies before the job makes progress is a
-//! suspect. Each node runs at most one suspect, so a third death identifies the job. A small cluster has no node to
-//! spare for such a trial: it quarantines a sole suspect at once, and its last remaining node runs none.
+//! A dead node cannot report the cause, so the death is counted against each of its jobs, and a job's
+//! progress clears the earlier deaths. After one death, all jobs resume at once. A job whose next node also
+//! dies before the job makes progress is a suspect. Each node runs at most one suspect, so a third death
+//! identifies the job. A small cluster has no node to spare for such a trial: it quarantines a sole suspect
+//! at once, and its last remaining node runs no suspects.
 
 use anthill_contracts::ports::cluster::Assignment;
 
-/// The prefix of marker needs, which only delay a suspect. No real resource has it.
+/// The prefix of marker needs: artificial needs that only delay a suspect. No real resource has this prefix.
 const PREFIX: &str = "suspect:";
 
 /// The marker need of a job that waits for a node on which no other suspect runs.
@@ -62,8 +63,8 @@ impl ClaimClusterState {
     }
 }
 
-/// Returns the deaths that count against a job whose progress counter is `done`. Progress clears all but the last, at
-/// which the job was still running.
+/// Returns the node deaths that count against a job whose progress counter is `done`. Progress clears all but
+/// the latest death, which happened while the job was running.
 pub(super) fn counted_deaths(row: &Assignment, done: u64) -> u32 {
     if done == row.progress {
         row.deaths

@@ -2,8 +2,8 @@
 //! only through a [`VisibleJob`], which only this module creates: a read that skips the tenant check does not compile.
 //! A job that the caller may not see is reported as missing.
 //!
-//! The keys of the store's ports do not include the tenant, because leads, the projector and the collector read on
-//! behalf of no caller, and could pass any tenant.
+//! The store's ports are not keyed by tenant, because leads, the projector and the garbage collector read
+//! without a caller, and could pass any tenant.
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};

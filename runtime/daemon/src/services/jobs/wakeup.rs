@@ -99,8 +99,8 @@ pub(super) async fn find_open(
 
 /// Makes due the jobs that were paused by a hold or an exhausted budget, unless they would only pause again.
 pub(super) async fn wake_held(inner: Arc<JobServiceInner>) {
-    // Increment before reading the store. A job that pauses after the read is missed, and detects that from the
-    // counter.
+    // Increment before reading the store. A job that pauses after the read is not woken here, but notices
+    // that the counter has changed.
     inner.hold_releases.fetch_add(1, Ordering::SeqCst);
     let is_due = |job: &JobRow| {
         inner

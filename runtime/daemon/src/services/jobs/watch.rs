@@ -153,7 +153,7 @@ impl JobWatcher {
     }
 }
 
-/// Returns the end that a job's row records.
+/// Returns the final status that a job's row records.
 pub(super) fn recorded_end(row: JobRow) -> JobEnd {
     JobEnd {
         status: row.status,

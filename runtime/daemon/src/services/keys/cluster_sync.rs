@@ -41,7 +41,7 @@ struct LastCheck {
 }
 
 impl Keys {
-    /// Applies the changes of other nodes, for as long as the membership lasts.
+    /// Applies other nodes' key changes for as long as this node is a member of the cluster.
     pub(crate) fn follow(&self, cluster: &Cluster) {
         self.0.peers.set(cluster);
         let keys = Arc::clone(&self.0);

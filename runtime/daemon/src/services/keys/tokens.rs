@@ -1,9 +1,10 @@
 //! Authentication by an identity provider's tokens, in addition to the daemon's API keys.
 //!
-//! The tenant and role come from signed claims, mapped by the current configuration. [`key_set`] decides which of a
-//! provider's keys are valid and when to fetch them, and [`token`] whom a token identifies. This module makes a request
-//! wait for a provider, for a few seconds at most. Accepted tokens are not cached: verification costs less than a
-//! request, and each token then expires on time.
+//! The tenant and role come from signed claims, mapped by the current configuration. [`key_set`] decides
+//! which of a provider's keys are valid and when to fetch them, and [`token`] decides whom a token
+//! identifies. This module makes a request wait for a provider, for a few seconds at most. Accepted tokens
+//! are not cached: verification is cheap compared with a request, and without a cache each token expires on
+//! time.
 
 mod claims;
 mod jwk;
@@ -95,7 +96,7 @@ impl Identities for KeyAndTokenAuthenticator {
     fn identify(&self, credential: Credential) -> BoxFuture<'_, Result<Caller, UserError>> {
         Box::pin(async move {
             match credential {
-                // Every token has dots, and no key has one.
+                // Every token contains dots, and no API key does.
                 Credential::Key(text) if text.contains('.') && !self.0.serve.now().oidc.is_empty() => {
                     self.0.authenticate_token(&text, &text).await
                 }

@@ -1,8 +1,9 @@
 //! The [`KnowledgeControl`] implementation, which limits the changes that each caller may make.
 //!
-//! Tombstones and imported facts apply to every tenant of the node. A caller that is limited to one tenant may
-//! therefore revoke only what its tenant alone contributed, and may not import, because an export declares its own
-//! authors. Nor may it share publicly, because agents follow signals with the tools and documents of their own tenant.
+//! Tombstones and imported facts apply to every tenant of the node. A caller that is limited to one tenant
+//! may therefore revoke only signals that its tenant alone contributed, and may not import, because an export
+//! declares its own authors. Nor may it share signals publicly, because other tenants' agents would follow
+//! them using their own tools and documents.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -110,7 +111,8 @@ impl CallerKnowledgeControl {
         })
     }
 
-    /// If no run or role is known to read `scope`, returns the scope of the role with that name, or else a warning.
+    /// Returns `(None, None)` if a run or role is known to read `scope`. Otherwise returns either the scope
+    /// of the role named `scope` or, if there is no such role, a warning.
     async fn resolve_unread_scope(
         &self,
         scope: &ScopePath,
@@ -133,7 +135,7 @@ impl CallerKnowledgeControl {
             let Some(kind) = role.base_scope(name) else {
                 continue;
             };
-            // A template may add levels to its kind.
+            // A role's scope template may add levels below its base scope.
             let is_within = role.scope.is_some() && scope.lineage().any(|level| level == kind);
             if is_within || kind.lineage().any(|level| level == *scope) {
                 return Ok((None, None));
@@ -380,7 +382,8 @@ impl KnowledgeControl for CallerKnowledgeControl {
     }
 }
 
-/// Resolves a revocation to a tenant's own signals in the whole base. Fails if another tenant would lose anything.
+/// Resolves a revocation target to the tenant's own signals, searching the whole knowledge base. Fails if the
+/// revocation would affect another tenant's signals.
 fn tenant_revocation(
     base: &mut KnowledgeBase,
     what: &RevocationTarget,

@@ -64,8 +64,8 @@ impl ExternalCalls<'_> {
             Some(response) => self.receipt_of(response).await?,
             None => has_episode.then_some(recall.request.receipt_id),
         };
-        // Link the users first, so that no receipt exists without its link. If the earlier receipt has expired, the
-        // recall issues a new one.
+        // Link the users to the receipt first, so that no receipt exists without its provenance links. If the
+        // earlier receipt has expired, the recall issues a new one, which is linked afterwards.
         let expected = earlier.unwrap_or(recall.request.receipt_id);
         self.link_users(&users, expected).await?;
         let recalled = self.handle.recall_external(recall, earlier).await?;
@@ -194,7 +194,8 @@ impl ExternalCalls<'_> {
         })
     }
 
-    /// Returns whether a report is a verdict. A checker's key may claim the weaker class `human`, but cannot overrule with it.
+    /// Returns whether a report is a human verdict, which can overrule other evidence. A checker's key may
+    /// claim the weaker class `human`, but its report is not such a verdict.
     fn is_human_verdict(self, class: EvidenceClass) -> bool {
         class == EvidenceClass::Human && (self.caller.evidence == class || self.caller.is_owner)
     }
@@ -217,7 +218,8 @@ impl ExternalCalls<'_> {
         }
     }
 
-    /// Returns the class that a report counts as. The owner may claim any, because it could create a key of that class.
+    /// Returns a report's evidence class. The owner may claim any class, because it could create a key of
+    /// that class.
     fn class_of(self, report: &OutcomeReport) -> Result<EvidenceClass, UserError> {
         let Caller { name, evidence, .. } = self.caller;
         let claimed = report.evidence.unwrap_or(*evidence);

@@ -157,7 +157,7 @@ impl KnowledgeReads for CallerKnowledgeReads {
 
     fn export(&self, known: Vec<u8>) -> PortFuture<'_, Vec<u8>> {
         let tenant = FactOrigin::tenant_number(&self.acts_for);
-        // Agents use the lower roles, and may not read the tasks of others.
+        // Agents' keys have roles below operator, and must not read other callers' tasks.
         let has_tasks = self.role >= CallerRole::Operator;
         // Use the unrestricted view, because the facts that another node may read are selected individually below.
         Box::pin(self.shared.with_view(None, None, move |look| {
@@ -201,7 +201,7 @@ fn matches_filter(row: &SignalRow, filter: &SignalFilter) -> bool {
             .is_none_or(|beginning| row.signal.to_string().starts_with(beginning.as_str()))
 }
 
-/// Returns the error for an unknown signal, which is also used for one that only other tenants may read.
+/// Returns the error for an unknown signal. It is also used for a signal that only other tenants may read.
 pub(super) fn not_found(signal: SignalId) -> UserError {
     UserError::new(&codes::SIGNAL_NOT_FOUND, format!("no such signal `{signal}`"))
 }
@@ -253,8 +253,9 @@ fn drop_non_finite(stats: KnowledgeBaseStats) -> KnowledgeBaseStats {
     }
 }
 
-/// Returns the stamps that identify the facts of an export, which may be empty. The highest position of each stream
-/// would not suffice: other nodes' facts arrive in any order, so an earlier one may have arrived since.
+/// Returns the stamps of the facts in an export, which may be empty. The highest sequence number of each
+/// stream would not suffice: other nodes' facts arrive in any order, so a fact with a lower number may have
+/// arrived since the export.
 fn stamps_in(export: &[u8]) -> Result<BTreeSet<(OriginStream, u64)>, UserError> {
     if export.is_empty() {
         return Ok(BTreeSet::new());

@@ -95,8 +95,8 @@ struct ReflectionJobParams {
     parents: Vec<SignalId>,
     #[serde(default)]
     shown: Vec<SignalId>,
-    /// The jobs and recalls whose text this job contains. Erasure reads them here, because their links are saved only
-    /// after the job has started.
+    /// The jobs and recalls whose text this job contains. Erasure reads this list, because the provenance
+    /// links are saved only after the job has started.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     sources: Vec<JobId>,
 }
@@ -194,12 +194,13 @@ impl ReflectionService {
         let (examples, rules): (Vec<_>, Vec<_>) =
             shown.partition(|(_, text)| text.starts_with(EXAMPLE_PREFIX));
         (params.shown, params.lessons) = rules.into_iter().map(|(id, text)| (id, excerpt(&text))).unzip();
-        // A transcript contains the examples too, so erasing them must find this job.
+        // The transcript contains the examples too, so list them for erasure to find this job.
         params.shown.extend(examples.into_iter().map(|(id, _)| id));
         Ok(())
     }
 
-    /// Starts a job for each group that has not had one, within the limits.
+    /// Starts a consolidation job for each group that has not had one, within the per-round and hourly
+    /// limits.
     pub(super) async fn consolidate(
         &self,
         tenant: &TenantId,

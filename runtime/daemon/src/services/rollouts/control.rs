@@ -235,7 +235,8 @@ impl RolloutControl for CallerRollouts {
             if request.shadow_percent.is_some() {
                 parts.node.check_draft(&shown)?;
             }
-            // A stable version that no longer loads has no baseline, but can be replaced.
+            // If the stable version fails to load, there is no baseline, but the version can still be
+            // replaced.
             let own_name = self
                 .bundles
                 .show(stable.clone())

@@ -86,7 +86,7 @@ impl Rollouts {
         }
     }
 
-    /// Counts a job that the candidate rejected as a failure of the candidate.
+    /// Counts a job that the candidate version rejected as one of the candidate's failures.
     pub(in crate::services) async fn record_rejection(&self, job_id: JobId, trial: Trial) {
         if let Err(problem) = self
             .count(

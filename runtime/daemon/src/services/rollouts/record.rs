@@ -86,7 +86,8 @@ impl RolloutRecord {
         self.addresses.is_some() && self.active().is_some_and(|course| course.rollout.is_at_end())
     }
 
-    /// Returns the final state of an active rollout, if its bundle's current versions end it.
+    /// Returns the final state and its reason if a change to the bundle's versions has ended the active
+    /// rollout.
     pub(super) fn end_state(&self, versions: &PushedBundleVersions) -> Option<(RolloutState, &'static str)> {
         let [stable, candidate] = self.active().and(self.addresses)?;
         if versions.in_use.address == candidate {

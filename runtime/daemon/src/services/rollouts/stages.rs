@@ -1,5 +1,5 @@
-//! Completion of rollout stages: waits for a stage's open jobs, and finds the earlier jobs with which the first tenants
-//! are compared.
+//! Completion of rollout stages: waits for a stage's open jobs, and finds the earlier jobs that are the
+//! baseline for the rollout's first tenants.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -102,7 +102,8 @@ impl Rollouts {
         closing.await
     }
 
-    /// Counts the awaited jobs that are overdue, or that their node has not counted, and advances after the last.
+    /// Counts the awaited jobs that are overdue, or that have ended without being counted by their node.
+    /// Advances the rollout once none remain.
     async fn conclude_stage(&self, subject: &RolloutSubject, closing: &StageWait) -> Result<(), UserError> {
         let is_overdue = self.deps.clock.now() >= closing.deadline;
         let mut ends = Vec::new();

@@ -1,8 +1,8 @@
 //! Per-tenant metrics: the states of each tenant's jobs, and the used share of its budgets.
 //!
-//! Everything is recomputed in each round. Counting incrementally is avoided, because a job changes state in a dozen
-//! places, and a gauge that missed one would stay wrong until the process ends. Once seen, a tenant is reported
-//! forever, so that one without jobs shows 0.
+//! Everything is recomputed in each round. Counting is not incremental, because a job changes state in a
+//! dozen places, and a gauge that missed one would stay wrong until the process ends. Once seen, a tenant is
+//! reported forever, so that a tenant without jobs shows 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -204,7 +204,7 @@ impl Census {
         }
         for (tenant, activity) in &sample.totals.active {
             let [running, waiting, ..] = &mut self.stats_mut(tenant).jobs;
-            // The query tables may not show yet that a job has started.
+            // A job that has just started may still be listed as waiting in the query tables.
             (*running, *waiting) = (
                 *running + activity.running,
                 waiting.saturating_sub(activity.running),
@@ -224,7 +224,8 @@ impl Census {
     }
 }
 
-/// Classifies an open job that is not known to have a lead.
+/// Classifies an open job by its pause reason. A job without one counts as waiting until a node reports it as
+/// running.
 const fn classify(reason: Option<ReasonCode>) -> OpenJobState {
     match reason {
         None => OpenJobState::Waiting,

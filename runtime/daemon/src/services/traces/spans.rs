@@ -1,9 +1,10 @@
 //! Conversion of a journal to finished spans, as a pure function of its frames in order.
 //!
-//! A job is a span. Each task is a child span, from its first attempt to its end. Each step, a model call or a tool
-//! call, is a child of its task, from its reservation to its record. Names and attributes follow the semantic
-//! conventions for generative AI if these define one. Tokens and cost come from the journal. Backends sum
-//! `gen_ai.usage.*` over a trace, so only steps have it; tasks and jobs carry their sums as `anthill.total.*`.
+//! A job is a span. Each task is a child span, from its first attempt to its end. Each step (a model call or
+//! a tool call) is a child of its task, from its budget reservation until it is journaled. Names and
+//! attributes follow the semantic conventions for generative AI where these apply. Tokens and cost come from
+//! the journal. Backends sum `gen_ai.usage.*` over a trace, so only steps have those attributes; tasks and
+//! jobs carry their sums as `anthill.total.*`.
 //!
 //! A request that was sent and got no response is a failed `chat` span, from its first try until its reservation is
 //! released. The journal names no model for it, so it gets its task's model, and the task's span has the reason for the
@@ -42,7 +43,7 @@ pub(super) struct JobSpans {
     /// Whether spans may contain the text that the job works on.
     content: bool,
     trace: JobTrace,
-    /// The job's current span, which lasts until the job's next end.
+    /// The job's current span. A job that resumes after ending gets a new one.
     job_span: TraceParent,
     /// The span of the request that submitted the job.
     parent_span: Option<TraceParent>,
@@ -289,7 +290,8 @@ impl JobSpans {
     fn finish_step(&mut self, task_id: TaskId, step: &StepRecord, at: Timestamp) -> FinishedSpan {
         self.sent_at.remove(&step.step_id);
         let reserved = self.reserved_at.remove(&step.step_id).unwrap_or(at);
-        // A step that an earlier lead reserved was not in progress while the job had no lead.
+        // If an earlier lead reserved the step, start the span with the current lead, because the step made
+        // no progress in between.
         let started = reserved.max(self.lead_started_at);
         let mut attributes = vec![number("anthill.step", step.seq.into())];
         if step.phase == StepPhase::Review {
@@ -388,7 +390,7 @@ impl JobSpans {
         }
         let node = self.job.node_of(task_id).map(|(_, node)| node);
         let is_agent = self.job.has_agent(task_id);
-        // The only tasks without a plan node are the planner's and compensations.
+        // Only planner tasks and compensation tasks have no plan node.
         let unplanned = if is_agent { "planner" } else { "compensate" };
         let worker = node.map_or(unplanned, |node| node.role.as_deref().unwrap_or(&node.id));
         let mut attributes = vec![text("anthill.task.id", task_id.to_string())];
@@ -491,7 +493,7 @@ const ERROR: &str = "error.type";
 /// The attributes for the input and output tokens of one model call.
 const CALL_TOKENS: [&str; 2] = ["gen_ai.usage.input_tokens", "gen_ai.usage.output_tokens"];
 
-/// The attributes for the sums of these over a task or a job.
+/// The attributes for the total input and output tokens of a task or a job.
 const TOTAL_TOKENS: [&str; 2] = ["anthill.total.input_tokens", "anthill.total.output_tokens"];
 
 /// Returns the attribute that names a provider, using the semantic conventions' name if that differs.
@@ -519,7 +521,6 @@ fn new_span(own: TraceParent, parent: Option<TraceParent>, started: Timestamp, e
     }
 }
 
-/// Creates an event without attributes.
 fn plain_event(name: &str, at: Timestamp) -> Event {
     Event {
         time_unix_nano: nanoseconds(at),
@@ -566,12 +567,10 @@ fn billing(billing: Billing) -> impl Iterator<Item = KeyValue> {
     counts.map(|(key, count)| number(key, count)).chain(saved)
 }
 
-/// Creates a string attribute.
 pub(super) fn text(key: &str, value: impl Into<String>) -> KeyValue {
     attribute(key, Value::StringValue(value.into()))
 }
 
-/// Creates a string array attribute.
 pub(super) fn texts(key: &str, values: &[&str]) -> KeyValue {
     let values = values
         .iter()

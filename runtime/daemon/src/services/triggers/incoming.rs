@@ -121,13 +121,13 @@ impl IncomingWebhooks {
             return Ok(json!({ "job_id": null, "conversation": sending.await?.then_some(key) }));
         }
         let archive = archive_of(&event, &payload).map_err(|error| UserError::new(&codes::DEFECT, error))?;
-        // The sender is not an operator, and the error may name local files.
+        // Hide the error's details, because the sender is not an operator and they may name local files.
         self.start(name, trigger, delivery, archive)
             .await
             .map(|job_id| json!({ "job_id": job_id }))
             .map_err(|problem| {
                 if problem.code == &codes::INPUT_EMPTY {
-                    // The sender would retry a 503 for days.
+                    // Report a client error, because the sender would retry a 503 for days.
                     UserError::new(
                         &codes::REQUEST_INVALID,
                         "the body has no text for the trigger's job",

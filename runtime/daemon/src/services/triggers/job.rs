@@ -28,7 +28,8 @@ pub(crate) fn check_files(serve: &ServeConfig) -> Result<(), UserError> {
     Ok(())
 }
 
-/// Returns the caller of a trigger's jobs. The operator wrote the file, so it may name any path and any tenant.
+/// Returns the caller that submits a trigger's jobs. The operator wrote the job file, so it may name any path
+/// and any tenant.
 pub(super) fn caller(name: &str) -> Caller {
     Caller {
         name: format!("trigger {name}"),

@@ -98,7 +98,8 @@ impl ScheduleService {
         Ok(())
     }
 
-    /// Advances a schedule, and starts its next job if `may_start`. Returns false if that failed or is held.
+    /// Advances a schedule, and starts its next job if `may_start`. Returns `false` if the job failed to
+    /// start or the tenant's triggers are held.
     async fn tick(&self, name: &str, trigger: &TriggerConfig, may_start: bool) -> Result<bool, UserError> {
         let Ok(Some(schedule)) = trigger.schedule() else {
             return Ok(true);

@@ -10,7 +10,8 @@ use std::time::Duration;
 use anthill_contracts::ports::clock::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// The time for which scans must succeed without interruption before the position advances to the first of them.
+/// The position advances to a scan's start time only after scans have succeeded without interruption for this
+/// long.
 const MARGIN: Duration = Duration::from_mins(1);
 
 /// Maximum number of listed messages, chosen to fit into a control row. Unlisted ones are sent again after a restart.
@@ -63,7 +64,8 @@ impl ScanHistory {
         cursor.until = cursor.until.min(start.1);
     }
 
-    /// Records that the store was unavailable, so that the writes that waited for it get a full margin to arrive.
+    /// Records that the store was unavailable. This restarts the margin, so that writes delayed by the outage
+    /// have time to arrive.
     pub(super) fn record_interruption(&mut self) {
         self.0.clear();
     }

@@ -75,7 +75,7 @@ pub(super) enum WebhookCondition {
     /// The call still waits for approval. The policy is evaluated again after an approval, and that is not a new
     /// request.
     Waiting(ToolCallId),
-    /// The pause in frame `seq` is not just a retry that hit the same blocker again.
+    /// The pause in frame `seq` is not a retry that hit the same blocker as the previous pause.
     NewBlocker { seq: u64, obstacle: Box<Blocker> },
 }
 
@@ -93,7 +93,7 @@ pub(super) fn frame_candidates(job: &JobRow, frame: &Frame, url: Option<&str>) -
     let mut notices = Vec::new();
     for (index, event) in frame.events.iter().enumerate() {
         for (part, (kind, data)) in webhook_events(job, event).into_iter().enumerate() {
-            // Skip job events for calls of the model endpoint, each of which is a job.
+            // Every call to the model endpoint is a job, so skip the status events of those jobs.
             if is_job_status_event(kind) && job.bundle.as_deref() == Some(CALL_BUNDLE) {
                 continue;
             }

@@ -1,7 +1,7 @@
 //! The scanner that finds webhook messages in the journals that have grown.
 //!
-//! One scan serves all endpoints, and reads a job only if it has new frames. It never waits for a sender: one that
-//! falls behind the feed runs its own scan from its cursor.
+//! One scan serves all endpoints, and reads a job only if it has new frames. It never waits for a sender: a
+//! sender that falls behind the feed runs its own scan from its cursor.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -51,7 +51,6 @@ pub(super) struct ScanProgress {
     pub(super) latest: Timestamp,
 }
 
-/// An item of the feed.
 #[derive(Clone)]
 pub(super) enum ScanFeedItem {
     /// The new messages of a job.

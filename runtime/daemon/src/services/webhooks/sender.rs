@@ -1,6 +1,7 @@
 //! The sender of one endpoint, which delivers the messages of the shared scan and retries failed deliveries.
 //!
-//! The cursor passes an event once it is delivered or its retry is stored, so one rejected message delays no other.
+//! The cursor moves past an event once it is delivered or its retry is stored, so a rejected message does not
+//! delay the others.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -37,7 +38,7 @@ const SPACE: ControlSpace = ControlSpace::Webhooks;
 /// The maximum time by which a cursor may advance without being saved, if nothing else has changed, in milliseconds.
 const UNSAVED_MS_MAX: u64 = 60_000;
 
-/// Like [`UNSAVED_MS_MAX`], if no journal has grown since the saved position.
+/// Replaces [`UNSAVED_MS_MAX`] if no journal has grown since the saved position.
 const IDLE_UNSAVED_MS_MAX: u64 = 6 * 3_600_000;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
@@ -247,7 +248,8 @@ impl EndpointSender<'_> {
         };
         self.deliver_batch().await?;
         self.latest = progress.latest;
-        // A new endpoint is ahead of the scan. If the clock was set back, the cursor follows it.
+        // A new endpoint's cursor may be ahead of the scan, and must not move back to it. It moves back only
+        // if the clock was set back.
         let now = self.service.clock.now();
         self.cursor
             .advance(self.cursor.until.max(progress.until).min(now));
@@ -324,7 +326,7 @@ impl EndpointSender<'_> {
             return Ok(());
         }
         let mut due = retries(&**control, self.name, RETRIES_MAX).await?;
-        // If the first retry is already due, the next round lists them again.
+        // If the first retry is already due, the next round lists the retries again.
         self.retry_at = due.first().map(due_time);
         due.retain(|row| due_time(row) <= now);
         for batch in due.chunks(BATCH) {

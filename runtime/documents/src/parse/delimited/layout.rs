@@ -36,7 +36,8 @@ pub(crate) fn detect_delimiter(text: &str) -> u8 {
     best.filter(|best| fit(best).is_some()).unwrap_or(b',')
 }
 
-/// Returns the start of the table itself, and the end of its header if that has two rows.
+/// Returns the offset at which the table starts, after any title rows, and the offset at which its header
+/// ends if that has two rows (otherwise 0).
 pub(super) fn table_start(text: &str, start: usize, delimiter: u8) -> (usize, usize) {
     let (starts, rows) = sample(text, start, delimiter);
     let header = header::find(&rows);

@@ -29,7 +29,7 @@ pub(super) fn masked(text: &str) -> Cow<'_, [u8]> {
     bytes
 }
 
-/// Masks the openers of unclosed comments, which are all openers after the last comment end.
+/// Masks every `<!--` after the last comment end, because those comments are unclosed.
 fn mask_comments(bytes: &mut Cow<'_, [u8]>) {
     let last_end = ["-->", "--!>"]
         .iter()

@@ -31,7 +31,7 @@ const INHERITED_ELEMENTS_MAX: usize = 64;
 /// Maximum number of items that are scanned to find the elements enclosing an offset.
 const LOOKAHEAD_MAX: usize = 1024;
 
-/// Maximum number of tags with an unclosed quote that are masked, each of which requires parsing again.
+/// Maximum number of tags with an unclosed quote to mask. The page is parsed again for each.
 const UNFINISHED_MAX: usize = 4;
 
 /// A page has little text if at most this many letters and digits are visible.
@@ -213,7 +213,8 @@ impl<'a> MarkupOutline<'a> {
                 .into_iter()
                 .filter(|name| !matches!(&**name, "html" | "head" | "body"))
                 .map(|name| match ElementKind::from_name(&name) {
-                    // The content was visible despite the element's name.
+                    // Use a neutral name, because the content was visible although this element normally
+                    // hides it.
                     ElementKind::Chrome | ElementKind::Omitted => "div".into(),
                     // A `<textarea>` would treat all markup as text until its end tag, which this segment may not
                     // contain.
@@ -225,8 +226,8 @@ impl<'a> MarkupOutline<'a> {
         }
     }
 
-    /// Calls `each` with every range of markup and the boundary that it forms. Markup is tags, comments, and invisible
-    /// elements with all their content. The ranges are in order and do not overlap.
+    /// Calls `each` with every range of markup and the boundary that it forms. Markup means tags, comments,
+    /// and invisible elements with all their content. The ranges are in order and do not overlap.
     pub(crate) fn for_each_markup(&self, each: &mut dyn FnMut(TextRange, MarkupBoundary)) {
         let mut unseen: Option<TextRange> = None;
         for item in &self.items {
@@ -261,7 +262,7 @@ impl<'a> MarkupOutline<'a> {
     }
 }
 
-/// The structure that starts at a piece of markup.
+/// The kind of boundary that a piece of markup forms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MarkupBoundary {
     Passage,
@@ -393,7 +394,8 @@ impl<'a> OutlineBuilder<'a> {
         let Some(builder) = &self.builder else {
             return (false, 0);
         };
-        // The builder does not expose its current element, but this call queries the tree for that element's name.
+        // The builder does not expose its current element, but this call makes it query the sink for that
+        // element's name, which the sink records.
         let is_drawing = builder.adjusted_current_node_present_but_not_in_html_namespace();
         (is_drawing, builder.sink.last_queried_depth())
     }

@@ -188,7 +188,8 @@ impl OpenRow {
             page.merged_cells.0.insert(column, (Arc::clone(&text), rows - 1));
         }
         self.repeated_bytes += text.len();
-        // The header already has the labels of the rows above.
+        // A header row does not repeat merged text, because its labels are joined with those of the rows
+        // above.
         let is_shown = self.kind != RowKind::Header && self.repeated_bytes <= REPEATED_BYTES_MAX;
         self.row
             .push_repeated(if is_shown { text } else { Arc::default() });

@@ -17,10 +17,8 @@ use html5ever::{LocalName, QualName, local_name, ns};
 
 use super::element::ElementKind;
 
-/// The index of a node.
 pub(super) type DomNodeId = u32;
 
-/// The root node.
 pub(super) const DOCUMENT: DomNodeId = 0;
 
 pub(super) const NO_NODE: DomNodeId = u32::MAX;
@@ -166,7 +164,7 @@ pub(super) struct DomTree {
 }
 
 impl DomTree {
-    /// Returns the names of a node's `most` innermost ancestors, outermost first.
+    /// Returns the names of a node's innermost ancestors, up to `most` of them, outermost first.
     pub(super) fn ancestor_names(&self, node: DomNodeId, most: usize) -> Vec<LocalName> {
         let mut names = Vec::new();
         let mut at = self.parents.get(node as usize).copied().unwrap_or(NO_NODE);

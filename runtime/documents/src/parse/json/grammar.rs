@@ -37,8 +37,8 @@ struct JsonValidator<'a> {
 }
 
 impl JsonValidator<'_> {
-    /// Consumes the token that starts with `sign`. Returns the token expected next, or `None` if this one is invalid
-    /// here.
+    /// Consumes the token whose first byte is `sign`. Returns the token expected next, or `None` if this one
+    /// is invalid here.
     fn consume_token(&mut self, token: ExpectedToken, sign: u8) -> Option<ExpectedToken> {
         match (token, sign) {
             (ExpectedToken::Value, b'{' | b'[') => {

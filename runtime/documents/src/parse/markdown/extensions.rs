@@ -185,7 +185,7 @@ fn admonition_title(content: &str) -> Option<Range<usize>> {
 fn container_title(content: &str) -> Option<Range<usize>> {
     let kind = content.strip_prefix(":::")?.trim_start_matches([':', ' ']);
     let title = kind.trim_start_matches(|sign: char| sign != ' ' && sign != '[');
-    // A dotted name refers to a documented object, so it is preserved.
+    // Keep a dotted name as the title, because it names a documented object.
     let is_object = title.is_empty() && kind.contains('.') && !kind.starts_with('{');
     let title = if is_object { kind } else { title };
     let start = content.len() - title.len();

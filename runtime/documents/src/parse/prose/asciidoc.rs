@@ -35,7 +35,7 @@ pub(super) fn block_start(lines: &[Line<'_>], page: &PassageWriter) -> Option<Bl
         return Some(BlockStart { markup_lines, block });
     }
     let is_run_of = |sign| marker.len() >= 4 && marker.trim_matches(sign).is_empty();
-    // A longer run directly below text underlines a title.
+    // A marker of more than four characters directly below text is a title's underline.
     let is_underline = attributes.is_none() && marker.len() > 4 && page.current.has_text();
     let marker = match marker {
         _ if marker.starts_with("```") => "```",

@@ -17,7 +17,8 @@ pub(super) const RENDERED_BREAK: char = '\u{B}';
 const PAGE_LINES: usize = 24;
 const LINE_BYTES: usize = 80;
 
-/// Returns the mark that separates all pages, if there is one. `page_count` is the count that the file states.
+/// Returns the kind of page break mark that reliably separates all pages, if any. `page_count` is the count
+/// that the file states.
 pub(super) fn reliable_break(blocks: &[TextBlock], page_count: Option<usize>) -> Option<char> {
     let mut rendered = 0;
     let mut lines = 0;

@@ -55,7 +55,8 @@ impl OAuthHttpClient for OAuthRequests {
     }
 }
 
-/// Accepts a lifetime that is a string, as Entra sends it, and a rejection that is not JSON.
+/// Repairs nonstandard responses: an `expires_in` that is a string, as Entra sends it, and an error response
+/// without a JSON body.
 fn normalize(response: &mut axum::http::Response<Vec<u8>>) {
     let mut body: serde_json::Value = serde_json::from_slice(response.body()).unwrap_or_default();
     if let Some(Ok(seconds)) = body["expires_in"].as_str().map(str::parse::<u64>) {
@@ -70,8 +71,8 @@ fn normalize(response: &mut axum::http::Response<Vec<u8>>) {
     *response.body_mut() = body.to_string().into_bytes();
 }
 
-/// Checks a URL that a server supplied. An IP address must be the MCP server's own, or else use HTTPS and be one that a
-/// host name may resolve to.
+/// Checks a URL that a server supplied. If its host is an IP address other than the MCP server's, it must use
+/// HTTPS, and the address must be public or in `network.private`.
 fn check_url(text: &str, server: &Url, rules: &NetworkRules) -> Result<Url, String> {
     let url = endpoint(text, rules).map_err(|problem| format!("the authorization server {problem}"))?;
     match url

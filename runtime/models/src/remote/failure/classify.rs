@@ -84,7 +84,7 @@ const LENGTH_WORDS: [&str; 13] = [
     "maximum input length",
 ];
 
-/// Phrases of a single request that exceeds the per-minute limit, so that waiting cannot help.
+/// Phrases that indicate that a single request exceeds the per-minute limit, so that waiting cannot help.
 const ABOVE_RATE_WORDS: [&str; 3] = ["request too large", "must be reduced", "reduce your message size"];
 
 /// Codes of an unknown model.
@@ -227,7 +227,7 @@ pub(super) fn failure_kind(status: Option<u16>, body: &ProviderErrorBody) -> Fai
     let (code, words) = normalize(body);
     let code_has = |names: &[&str]| names.iter().any(|name| code.contains(name));
     let words_have = |phrases: &[&str]| phrases.iter().any(|phrase| words.contains(phrase));
-    // The message of a server error describes the server and not the request.
+    // The message of a 5xx error is about the server, so it is no evidence about the request, key or account.
     let is_verdict = status.is_none_or(|status| status < 500);
     let is_wrong = |whom: &[&str]| is_verdict && mentions_problem(&words, whom);
     let is_limited =
@@ -269,8 +269,8 @@ pub(super) fn is_rate_limit(status: Option<u16>, body: &ProviderErrorBody) -> bo
     )
 }
 
-/// Classifies a limit error as a request that is too large, an exhausted account or, most often, a temporary rate
-/// limit. A message that gives a wait is transient even if it mentions plans or billing.
+/// Classifies a limit error as a request that is too large, an exhausted account or, most often, a temporary
+/// rate limit. An error whose message says to wait is transient even if it mentions plans or billing.
 fn classify_limit(body: &ProviderErrorBody, code: &str, words: &str) -> FailureKind {
     let has = |text: &str, parts: &[&str]| parts.iter().any(|part| text.contains(part));
     if has(code, &LENGTH_CODES) || has(words, &ABOVE_RATE_WORDS) || request_exceeds_limit(words) {

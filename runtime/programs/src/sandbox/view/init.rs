@@ -102,7 +102,8 @@ pub(in crate::sandbox) fn inner(
     channel: &UnixStream,
 ) -> io::Result<Child> {
     let plan: ViewPlan = serde_json::from_slice(plan.as_encoded_bytes())?;
-    // Strip the error number, because one would signal that the program itself failed to start.
+    // Strip the error number, because the parent takes an error number to mean that the program itself failed
+    // to start.
     confine(&plan, &sockets.to_string_lossy()).map_err(|error| io::Error::other(error.to_string()))?;
     let listener = has_host_list(&plan.may)
         .then(|| TcpListener::bind(crate::proxy::ADDRESS))
@@ -112,7 +113,8 @@ pub(in crate::sandbox) fn inner(
 }
 
 fn confine(plan: &ViewPlan, sockets: &str) -> io::Result<()> {
-    // Until `setsid`, killing the launcher's group reaches this process directly.
+    // Until `setsid`, killing the launcher's group also kills this process. The parent-death signal takes
+    // over from there.
     process::set_parent_process_death_signal(Some(Signal::KILL))?;
     process::setsid()?;
     let sockets: Vec<&Path> = sockets.lines().map(Path::new).collect();
@@ -130,11 +132,12 @@ fn confine(plan: &ViewPlan, sockets: &str) -> io::Result<()> {
             inheritable: CapabilitySet::empty(),
         },
     )?;
-    // Otherwise `/proc/1/exe` would lead to a writable mount of this executable.
+    // Make this process non-dumpable. Otherwise `/proc/1/exe` would lead to a writable mount of this
+    // executable.
     process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
     let landlock = restrict(&writable).map_err(io::Error::other)?;
     let mut families = vec![libc::AF_INET, libc::AF_INET6, libc::AF_NETLINK];
-    // The host's network includes its abstract sockets, which only Landlock's scopes can block.
+    // An open network shares the host's abstract Unix sockets, which only Landlock's scopes can block.
     if !plan.may.network.is_open() || landlock >= SIGNAL_SCOPE_ABI {
         families.push(libc::AF_UNIX);
     }
@@ -159,7 +162,7 @@ fn restrict(writable: &[&Path]) -> Result<ABI, RulesetError> {
 
 /// Reaps processes until `child` exits, and returns its status as a shell would.
 pub(in crate::sandbox) fn wait_for(child: &Child) -> io::Result<ExitCode> {
-    // Close the socket on standard input, because the parent waits for its end.
+    // Close the socket on standard input, because the parent waits for it to reach end of file.
     rustix::stdio::dup2_stdin(io::pipe()?.0)?;
     loop {
         let ended = rustix::io::retry_on_intr(|| process::wait(WaitOptions::empty()))?;

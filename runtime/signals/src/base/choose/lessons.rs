@@ -1,8 +1,8 @@
 //! Selects the lessons of a run.
 //!
-//! Matches are ranked by relevance, adjusted by their recent success. A few slots go to conventions, which help the
-//! tasks of a kind without resembling them. A doubtful lesson is withheld from some runs to measure its effect (see
-//! [`Contrast`]).
+//! Matches are ranked by relevance, adjusted by their recent success. A few slots go to conventions: lessons
+//! that help a whole kind of task without resembling the individual tasks. A doubtful lesson is withheld from
+//! some runs to measure its effect (see [`Contrast`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,8 +35,8 @@ const EVIDENCE_POWER: f64 = 0.2;
 /// The relevance at which the first match gets full credit for a task's outcome.
 const FULL_CREDIT_RELEVANCE: f64 = 0.4;
 
-/// The prior's weight in a success rate, in runs. An answer has a stronger prior: all tasks with that answer share one
-/// lesson, so its failures are less informative.
+/// The prior's weight in a success rate, in runs. A lesson that states a right answer has a stronger prior:
+/// all tasks with that answer share the lesson, so its failures are less informative.
 const PRIOR_RUNS: f64 = 2.0;
 const ANSWER_PRIOR_RUNS: f64 = 8.0;
 
@@ -46,19 +46,20 @@ const SAME_TASK_RELEVANCE: f64 = 1.0;
 /// Minimum credit for an outcome. Smaller shares are not recorded.
 const CREDIT_MIN: f64 = 0.1;
 
-/// A match is shown to at least this share of its tasks until it is quarantined.
+/// A match is shown to at least this share of the tasks that it matches, unless it is quarantined.
 const MATCH_SHARE_MIN: f64 = 0.25;
 
-/// The minimum share for a match that concerns much of its kind and sometimes succeeds. It is lower because proving the
-/// harm of such a lesson would cost many tasks.
+/// The lower minimum share for a match that applies to many tasks of its kind and sometimes succeeds. With
+/// the usual minimum, proving such a lesson harmful would cost many tasks.
 const GENERAL_SHARE_MIN: f64 = 0.03;
 
 /// Maximum odds of withholding a lesson whose runs fail more often than is typical for the scope. A proven gain
 /// outweighs these odds.
 const WITHHOLD_ODDS_MAX: f64 = 32.0;
 
-/// A match with this many runs is withheld more often, until as many runs went without it or its effect is clear.
-/// Answers are exempt: a wrong one fails, so it needs no comparison.
+/// Once a match has this many runs, it is withheld more often, until it has been withheld from as many runs
+/// or its effect is clear. Right-answer lessons are exempt: a wrong one simply fails, so it needs no
+/// comparison.
 const COMPARISON_RUNS: f64 = 12.0;
 
 /// Number of slots that conventions can take from matches.
@@ -78,7 +79,8 @@ const ESTABLISHED_RUNS: u32 = 100;
 const TRIAL_SHARE_MAX: f64 = 0.75;
 const TRIAL_RUNS: f64 = 4.0;
 
-/// Maximum number of lessons in a small kind, in which each is tried as a convention. The default kind is never small.
+/// Maximum number of lessons for a kind of task to count as small. Every lesson of a small kind is tried as a
+/// convention. The default kind is never small.
 const SMALL_KIND_MAX: usize = 16;
 
 /// Maximum number of examples in a prompt.
@@ -196,8 +198,8 @@ impl<'a> LessonSelector<'a> {
         }
     }
 
-    /// Keeps only the best few examples, since a less similar one misleads. Drops the objections that they quote, and
-    /// leaves the rest of the quotation limit to other objections.
+    /// Keeps only the best few examples, since a less similar one misleads. Drops objections that those
+    /// examples already quote, and limits the other objections to what remains of `QUOTATIONS_MAX`.
     fn limit_examples(&mut self, matches: &mut Vec<LessonCandidate>) {
         let signals = &self.choice.signals;
         let unpinned_text = |one: &LessonCandidate| {
@@ -228,9 +230,9 @@ impl<'a> LessonSelector<'a> {
         (runs.n - runs.y) / (runs.n + 2.0)
     }
 
-    /// Returns the odds of withholding a lesson with this evidence. They rise steeply if it fails more often than its
-    /// kind. They are zero if it never succeeds: then either the comparison is clear at once, or something else has
-    /// broken.
+    /// Returns the odds of withholding a lesson with this evidence. They rise steeply if the lesson fails
+    /// more often than is typical for its kind. They are zero if it never succeeds: then either the
+    /// comparison is clear at once, or the failures have another cause.
     fn withhold_odds(&self, runs: SignalEvidence) -> f64 {
         let own = (runs.n - runs.y) / (runs.n + 1.0);
         let default = self.failure_rate(ScopeId::of(self.query.scope)).max(0.02);
@@ -279,8 +281,9 @@ impl<'a> LessonSelector<'a> {
         })
     }
 
-    /// Returns whether this run is in the share that the lesson's writer may reach. One sample decides for all lessons
-    /// of a run, so a writer gains no reach by writing more of them.
+    /// Returns whether this run falls within the share of runs that may be shown lessons from this lesson's
+    /// writer. One sample decides for all lessons of a run, so a writer gains no reach by writing more of
+    /// them.
     fn is_within_reach(&mut self, lesson: &'a Signal) -> bool {
         let writer = self
             .discredited_writers
@@ -337,7 +340,8 @@ impl<'a> LessonSelector<'a> {
             candidate.propensity = candidate.propensity.min(1.0 - withheld).max(least);
         }
         if is_answer(lesson) && relevance >= SAME_TASK_RELEVANCE {
-            // The answer's evidence mostly comes from other tasks, so it does not apply to this one.
+            // The answer was given for this very task, so ignore its evidence, which mostly comes from other
+            // tasks.
             success = 1.0;
         }
         let factor = success.powf(EVIDENCE_POWER);
@@ -413,7 +417,8 @@ impl<'a> LessonSelector<'a> {
                 || self.sample_uniform(b"retry") < share
         }));
         if self.sample_uniform(b"sample") < share {
-            // Other lessons collect runs as matches, so a convention is among the lessons with the fewest runs.
+            // Prefer the lesson with the fewest runs: ordinary lessons collect runs as matches, and
+            // conventions do not.
             let sample = self.sample(path, SignalId::of_parts(&[self.seed.as_bytes()]));
             let may_be_tried = |lesson: &Arc<Signal>| !is_example(lesson) && !is_objection(lesson);
             let new = sample
@@ -527,7 +532,8 @@ impl<'a> LessonSelector<'a> {
         if known.verdict != SelectionDecision::NoRoom || !self.capacity.fits(known.tokens) {
             return;
         }
-        // Only a consolidation counts: a lesson that merely resembles another may correct it.
+        // Only a consolidated lesson counts as a duplicate: a lesson that merely resembles another may
+        // correct it.
         let lesson = &self.choice.signals[candidate.index];
         let is_duplicate = |other: &usize| {
             let other = &self.choice.signals[*other];
@@ -619,8 +625,8 @@ impl<'a> LessonSelector<'a> {
     }
 }
 
-/// Returns whether a lesson quotes a check's objection. A large kind does not try it as a convention: if it concerns
-/// many tasks, it recurs and becomes a standing note.
+/// Returns whether a lesson quotes a check's objection. Large kinds do not try such a lesson as a convention:
+/// if it applies to many tasks, it recurs and becomes a standing note anyway.
 pub(super) fn is_objection(lesson: &Signal) -> bool {
     lesson
         .body

@@ -73,7 +73,8 @@ impl FactStore {
         let Some(mut index) = self.search.indexes.get(&tree).map(Cow::Borrowed) else {
             return Vec::new();
         };
-        // Rarely, a later claim has replaced the one in the selected version.
+        // Rarely, the index holds a later claim of a signal than the selected version does. Restore the
+        // earlier one in a copy.
         for signal in signals.iter().filter_map(|id| self.replica.signal(*id)) {
             if index.matches_differently(signal) {
                 index.to_mut().insert(signal, self.replica.other_tenants(signal));
@@ -111,8 +112,8 @@ impl FactStore {
         self.write_note(tenant, note, now)
     }
 
-    /// Returns the lessons of a scope that a task may be shown regardless of its text, in ID order from `start`,
-    /// wrapping around.
+    /// Returns the lessons of a scope that may be shown for a task whatever the task's text, in ID order from
+    /// `start`, wrapping around.
     pub(in crate::base) fn lessons_from<'a>(
         &'a self,
         scope: &'a ScopePath,
@@ -132,7 +133,7 @@ impl FactStore {
         })
     }
 
-    /// Returns a lesson if a task may be shown it regardless of the task's text.
+    /// Returns a lesson if it may be shown for a task whatever the task's text.
     pub(in crate::base) fn usable_lesson(
         &self,
         id: SignalId,

@@ -1,10 +1,10 @@
 //! Volume caps: the maximum number of runs that one origin's claim at a key counts for.
 //!
-//! No node can verify how many runs a remote origin has made, but origins that serve one scope see similar volumes. So
-//! a claim is capped at the count that more than a third of the origins reach. Fewer than a third of dishonest origins
-//! cannot raise that quantile, so invented volume gains them nothing. The median is not used, because it would cap half
-//! of the honest origins. Nor is a cap on an origin's total, under which a dishonest origin would put all its runs on
-//! one signal.
+//! No node can verify how many runs a remote origin has made, but origins that serve one scope see similar
+//! volumes. So a claim is capped at the count that more than a third of the origins reach. If fewer than a
+//! third of the origins are dishonest, they cannot raise that quantile, so invented volume gains them
+//! nothing. The median is not used, because it would cap half of the honest origins. Nor is a cap on an
+//! origin's total, under which a dishonest origin would put all its runs on one signal.
 //!
 //! The total of each other tenant is capped too, so the number of nodes that a tenant claims does not matter.
 
@@ -135,7 +135,8 @@ pub(super) fn cap_other_tenants(
             })
             .collect();
         let of_own = tenants.iter().position(|tenant| tenant[0].origin.tenant == own);
-        // One foreign run per two of our own: against our evidence, a single tenant has at most a third of the weight.
+        // Allow one foreign run per two runs of the reader's tenant, so that one other tenant has at most a
+        // third of their combined weight.
         let half = of_own.map_or(0, |place| sums[place] / 2);
         let most = quorum_total(sums.clone()).max(half).max(TENANT_FLOOR);
         for (tenant, sum) in tenants.iter().zip(sums) {

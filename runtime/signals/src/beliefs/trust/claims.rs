@@ -79,8 +79,8 @@ impl ClaimTable {
     }
 }
 
-/// Returns each origin's evidence of the current regime at every key, sorted by origin. All origins' votes count for
-/// the regime here, because trust depends on the result.
+/// Returns each origin's evidence of the current regime at every key, sorted by origin. The regime is
+/// computed from the votes of all origins, trusted or not, because trust is derived from this result.
 pub(super) fn current_sums(
     replica: &Replica,
     tenant: u128,

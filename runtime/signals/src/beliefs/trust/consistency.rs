@@ -4,10 +4,10 @@
 //! origins that agree best (least trimmed squares, Rousseeuw 1984). As long as fewer than a third are dishonest, the
 //! core gets purer with every pass. The last pass compares every origin with the core.
 //!
-//! This works only if the initial pool is mostly honest at each key. Colluders that agree on a thousand keys which the
-//! others have tried once or twice are the majority at each of them, look more consistent than any honest origin, and
-//! stay in the core. So the initial pool excludes origins that contradict the reader's own runs, which they cannot
-//! influence.
+//! This works only if the initial pool is mostly honest at each key. Suppose colluders agree on a thousand
+//! keys that the others have tried only once or twice. They are then the majority at each key, look more
+//! consistent than any honest origin, and stay in the core. So the initial pool excludes origins that
+//! contradict the reader's own runs, which colluders cannot influence.
 
 use super::claims::{ClaimTable, EvidenceClaim};
 use crate::params::Params;

@@ -10,7 +10,7 @@ use super::vectors::Sketch;
 use super::{DocumentId, IndexedSignal, SearchQuery, SnapshotMask, Vector, words};
 use crate::choice::sanitize;
 
-/// A lesson of up to this size never dilutes its task, unless it is an example.
+/// Code of up to this many bytes is too short to dilute its task; see `dilutes`.
 const SHORT_LESSON_BYTES: usize = 80;
 
 /// An indexed text: a lesson, or a task that taught it.
@@ -34,7 +34,8 @@ pub(super) struct IndexedDocument {
 }
 
 impl IndexedDocument {
-    /// Returns whether a task can use the lesson, given that the task is in its scope and reads text.
+    /// Returns whether the query's task can use the lesson. Assumes that the task is in the lesson's scope
+    /// and accepts text lessons.
     pub(super) fn fits(&self, query: &SearchQuery<'_>) -> bool {
         !self.is_conditional || query.fits(&self.entry.signal)
     }
@@ -64,9 +65,9 @@ impl IndexedDocument {
     }
 }
 
-/// Whether a lesson is code or an example, whose terms would dilute the task that taught it. Prose is indexed together
-/// with its task: it shares words with the tasks that it fits, which distinguishes it from a lesson based on wrong
-/// feedback.
+/// Whether a lesson is an example or long code, whose terms would drown out those of its task if both were
+/// one document. Prose is indexed together with its task: it shares words with the tasks that it fits, which
+/// distinguishes it from a lesson based on wrong feedback.
 pub(super) fn dilutes(lesson: &str, task: &str) -> bool {
     let is_word = |token: &&str| {
         let word = token.trim_matches(|c: char| c.is_ascii_punctuation());

@@ -25,8 +25,8 @@ const SAMPLE_TASKS: usize = 256;
 /// IDF smoothing: the number of pseudo-documents without the word, as in the keyword search.
 const SMOOTHING: f64 = 50.0;
 
-/// Looks up the feedback for a stored task: its number of successes, followed by the hits for each of its words. The
-/// result may be empty.
+/// Looks up the feedback for a stored task: its number of successes, followed by the hit count of each of its
+/// words. The result may be empty.
 pub type FeedbackLookup<'a> = &'a dyn Fn(DocumentId) -> Vec<u32>;
 
 impl SignalIndex {

@@ -107,7 +107,8 @@ impl LessonPartitions {
             .collect()
     }
 
-    /// Finds a lesson's corpus. Tries that of the lesson's own claim first, since most lessons have no other.
+    /// Finds a lesson's corpus. Tries the corpus for the author's claim first, since most lessons have only
+    /// that claim.
     fn find(&self, lesson: &Signal) -> Option<(&Vec<PartitionClaim>, &Arc<Corpus>)> {
         let likely = self
             .corpora

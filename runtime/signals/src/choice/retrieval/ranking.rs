@@ -28,16 +28,16 @@ pub const CANDIDATES_MAX: usize = 32;
 const PER_WRITER_MAX: usize = CANDIDATES_MAX / 2;
 const PER_NODE_MAX: usize = CANDIDATES_MAX * 3 / 4;
 
-/// Maximum number of documents per lesson that are scored exactly. `UNUSABLE_MAX` limits the results that are out of
-/// use.
+/// Maximum number of documents per lesson that are scored exactly. `UNUSABLE_MAX` limits the results whose
+/// lessons are out of use.
 const PER_LESSON_MAX: usize = 4;
 const UNUSABLE_MAX: usize = 4;
 
 /// Maximum number of postings visited in the search for a lesson's duplicates.
 const DUPLICATE_VISITS_MAX: usize = 2_000;
 
-/// A task with more words than this has a lower threshold for its best few lessons, since a short rule can match only
-/// part of it.
+/// For a task with more words than this, the relevance threshold is lowered for the best few lessons, since a
+/// short lesson can match only part of a long task.
 const SHORT_TASK_WORDS: f64 = 16.0;
 const PARTIAL_MATCHES_MAX: usize = 2;
 
@@ -47,8 +47,8 @@ const TEMPLATE_MATCHES_MAX: usize = 2;
 /// The relevance of a template-only match, which is just enough to get credit for the outcome.
 const WEAK_RELEVANCE: f64 = 0.14;
 
-/// A shared text that has taught at most this many different things may be one recurring task, whose answer has changed
-/// or was once wrong.
+/// If the tasks that share a template have at most this many distinct answers or lessons, the template may be
+/// one recurring task, whose answer has changed or was once wrong.
 const RECURRING_ANSWERS_MAX: usize = 2;
 
 /// The number of top matches that can corroborate another match. `CORROBORATION` is their total weight.
@@ -228,8 +228,9 @@ impl<'a> LessonSearch<'a> {
             .collect()
     }
 
-    /// Extends `own` with the matches of the whole task, `general`, that may concern its template. A right answer
-    /// qualifies only if the template has few distinct answers.
+    /// Extends `own`, the matches outside the template, with weak matches from `general`, the matches of the
+    /// whole task. A lesson that states a right answer qualifies only if the template's tasks have few
+    /// distinct answers.
     fn with_weak_matches(
         &self,
         mut own: Vec<(SignalId, f64)>,
@@ -307,7 +308,8 @@ impl<'a> LessonSearch<'a> {
             let least = if document.is_conditional { threshold } else { 0.0 };
             scored.push((document, relevance.clamp(least, 1.0), threshold));
         }
-        // An example ties with the document of its own task. Prefer the latter, which alone has feedback.
+        // An example lesson ties with the document of the task that it quotes. Prefer the task's document,
+        // because only it has feedback.
         let order = |document: &IndexedDocument| (document.task.is_none(), document.id);
         scored.sort_by(|a, b| b.1.total_cmp(&a.1).then_with(|| order(a.0).cmp(&order(b.0))));
         let mut found: Vec<(&IndexedDocument, f64)> = Vec::new();

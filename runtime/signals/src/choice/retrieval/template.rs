@@ -1,9 +1,9 @@
 //! Separates a task's own words from a template that it shares with other tasks, such as a prompt, a form or a legal
 //! footer.
 //!
-//! A template makes all tasks resemble each other. It consists of the words that almost all sampled documents of the
-//! kind contain, and of long passages that several of the closest tasks contain verbatim although they taught different
-//! things.
+//! A template makes all tasks resemble each other. It consists of the words that occur in almost all sampled
+//! documents of the kind, and of long passages that occur verbatim in several of the closest tasks although
+//! those tasks taught different lessons.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Deref;
@@ -25,8 +25,8 @@ const PASSAGE_BYTES_MIN: usize = 100;
 /// The length of the shingles by which texts are compared.
 const SHINGLE_BYTES: usize = 24;
 
-/// The elided part of a long task shifts with the length of its own text, so within this distance of it, a match in any
-/// one sample is enough.
+/// Within this many bytes of a long task's elided middle, a match in any one sample marks text as template,
+/// because the position of the elision varies between tasks.
 const ELISION_MARGIN_BYTES: usize = 300;
 
 /// Minimum number of words outside the template for a task to have its own topic. Fewer may be only a number, a name or
@@ -53,8 +53,8 @@ pub(super) struct TaskTemplate {
 }
 
 impl TaskTemplate {
-    /// Detects the template in a task's excerpt, which is evaluated only if necessary. `examples` are sampled documents
-    /// of its kind.
+    /// Detects the template in `task`, a task's excerpt, which is dereferenced only if necessary so that it
+    /// can be lazy. `examples` are sampled documents of the task's kind.
     pub(super) fn find(
         task: &impl Deref<Target = String>,
         terms: &[u32],
@@ -77,8 +77,8 @@ impl TaskTemplate {
                 (word, words::term(letters), is_in_passage)
             })
             .collect();
-        // A passage explains why all examples contain its words. Outside the passage, these words are specific to the
-        // task.
+        // A word may occur in all examples only because a shared passage contains it. Its occurrences outside
+        // that passage are then specific to the task.
         let of_passages = marked.iter().filter(|(.., is_in_passage)| *is_in_passage);
         let explained: BTreeSet<u32> = of_passages.map(|(_, term, _)| *term).collect();
         let mut shared_text = String::new();
@@ -118,8 +118,8 @@ impl TaskTemplate {
         (2 * (document.terms.len() - own.len()) >= self.terms.len()).then_some(own)
     }
 
-    /// Returns the documents that contain nearly as much of the template as the fullest one. The others share only a
-    /// prompt around it.
+    /// Returns the documents that contain at least 80 % as much of the template as the document that contains
+    /// the most. The others share only a prompt around it.
     pub(super) fn containing_documents<'a>(
         &self,
         documents: &[&'a IndexedDocument],
@@ -133,8 +133,8 @@ impl TaskTemplate {
         fullest.map(|(_, document)| document).collect()
     }
 
-    /// Returns whether most of `holders` have almost no words besides the template and their answer, as is typical of
-    /// alerts.
+    /// Returns whether most of the documents in `holders` have almost no words besides the template and their
+    /// answer, as is typical of alerts.
     pub(super) fn dominates(&self, holders: &[&IndexedDocument]) -> bool {
         let is_alike = |document: &&&IndexedDocument| {
             let own = self.strip(document).unwrap_or_default();
@@ -174,7 +174,7 @@ fn universal_words(terms: &[u32], examples: &[&IndexedDocument]) -> Vec<u32> {
         .collect()
 }
 
-/// Returns distinct tasks among `closest` that taught different things.
+/// Returns the distinct tasks among `closest` that taught different lessons or answers.
 fn samples<'a>(closest: &[&'a IndexedDocument]) -> Vec<&'a str> {
     let mut taught = BTreeSet::new();
     let mut samples = Vec::new();
@@ -191,8 +191,8 @@ fn samples<'a>(closest: &[&'a IndexedDocument]) -> Vec<&'a str> {
     samples
 }
 
-/// Returns a mask of the task's bytes that are in a long passage of several samples, in text that most samples share,
-/// or in a part of a signature that any sample has.
+/// Returns, for each byte of the task, whether it is shared: part of a long passage that several samples
+/// contain, of text that most samples contain, or of an e-mail signature that any sample contains.
 fn shared_passages(task: &str, samples: &[&str]) -> Vec<bool> {
     if samples.len() < 2 && email::signatures(task).next().is_none() {
         return vec![false; task.len()];
@@ -225,7 +225,7 @@ fn shared_passages(task: &str, samples: &[&str]) -> Vec<bool> {
     {
         run.fill(false);
     }
-    // A form's labels are short, but they add up. Samples of a different form do not count.
+    // A form's labels are short, but their total length counts. Ignore the samples that use a different form.
     let is_alike = |number: &usize| {
         let shared = holders.iter().filter(|bits| **bits & (1 << number) != 0);
         shared.count() >= SHINGLE_BYTES

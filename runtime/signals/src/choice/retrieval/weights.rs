@@ -25,8 +25,8 @@ impl WeightedTerms {
         let documents = corpora.iter().map(VisibleCorpus::len).sum::<usize>() as f32 + SMOOTHING;
         let mut weights = Vec::new();
         let mut by_frequency = Vec::new();
-        // A text has about four 4-grams per word. These factors compensate for the first pass using one document length
-        // for both.
+        // A text has about four 4-grams per word, but the first pass normalizes words and 4-grams by the same
+        // document length. These factors compensate for that.
         for (terms, factor) in words::split(terms).into_iter().zip([1.1, 0.55]) {
             let weigh = |run: &[u32]| {
                 let frequency: usize = corpora

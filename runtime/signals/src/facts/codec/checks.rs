@@ -1,8 +1,8 @@
 //! Validation of decoded facts: rejects values that no honest writer can produce.
 //!
-//! The checks depend only on the fact itself, so that every node decides alike. They reject only impossible and
-//! oversized values; plausibility is left to trust. For the same reason the limits are permanent, like the encodings: a
-//! fact that one release accepts and another rejects would split the fleet.
+//! The checks depend only on the fact itself, so that every node decides alike. They reject only impossible
+//! and oversized values; implausible ones are handled by the trust weights. The limits are permanent, like
+//! the encodings: if one release accepted a fact that another rejects, the fleet's replicas would diverge.
 
 use anthill_contracts::knowledge::signal::{SIGNAL_TEXT_BYTES_MAX, Signal, SignalBody};
 
@@ -54,8 +54,8 @@ pub fn check(fact: &Fact) -> Result<(), FactDecodeError> {
     }
 }
 
-/// Checks an extension fact's envelope. Its content is validated only when it is read, even by releases that know the
-/// kind: a fact that one release rejects and another forwards would split the fleet.
+/// Checks an extension fact's envelope. Its content is validated only when it is read, even by releases that
+/// know the kind: if one release rejected a fact that another forwards, replicas would diverge.
 fn check_extension(fact: &ExtensionFact) -> Result<(), FactDecodeError> {
     if !is_extension_kind(fact.kind) {
         return Err(FactDecodeError::Malformed);

@@ -29,7 +29,7 @@ const KIND_LAST: u8 = 254;
 /// Kinds with this bit are evidence.
 const EVIDENCE_BIT: u8 = 0x80;
 
-/// The kind of an operator's pins. As evidence, it does not leave its tenant.
+/// The extension kind for an operator's pins. It is an evidence kind, so pins never leave their tenant.
 pub const PIN_KIND: u8 = 144;
 
 /// The extension kind for tallies of scored runs. It is an evidence kind, so tallies never leave their tenant.
@@ -56,8 +56,8 @@ pub struct ExtensionFact {
 
 /// The ID of an extension fact: its kind, and a hash of its signal and its key.
 ///
-/// The signal is part of the ID, as it is of a cell's key. Whether an erasure covers an entry must not depend on its
-/// value, or a node that missed the latest value would bring back an earlier one.
+/// The ID includes the signal, as a cell's key does. Whether an erasure covers an entry must not depend on
+/// the entry's value, or a node that missed the latest value would bring back an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ExtensionId {
     pub kind: u8,

@@ -24,10 +24,11 @@ const HEX_MIN: usize = 16;
 /// Minimum length for random-looking text to count as a key.
 const RANDOM_MIN: usize = 24;
 
-/// The length at which a run of letters and digits is unusual in a name.
+/// Minimum length of an unbroken run of letters and digits that is unusual in a name.
 const RUN_MIN: usize = 12;
 
-/// Locates Base64. Paths and assignments share its alphabet, so they are left to [`word`], which masks only their random parts.
+/// Locates a Base64 secret. Paths and assignments use the same alphabet, so they are left to `locate_word`,
+/// which masks only their random parts.
 pub(super) fn base64(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
     let value = match found.text.split_once('=') {
         Some((_, value)) if value.len() >= RANDOM_MIN => value,

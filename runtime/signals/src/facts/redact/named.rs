@@ -24,14 +24,14 @@ static SEPARATOR: LazyLock<Regex> = LazyLock::new(|| {
     )
 });
 
-/// A variable, field or type, up to the end of the value or to its arguments.
+/// Matches a variable, field or type name, up to the end of the value or to the start of its arguments.
 static EXPRESSION: LazyLock<Regex> = LazyLock::new(|| {
     compile(
         r"(?-u)^[&*@:$]?(?<path>[A-Za-z_]\w*(?:(?:\??\.|::|->)[A-Za-z_]\w*)*)(?:(?<arguments>!?[(\[<])|$)",
     )
 });
 
-/// A word with a number that names a type, a format, a limit or a version.
+/// Matches a word with a number that names a type, a format, a limit or a version.
 static TECHNICAL: LazyLock<Regex> = LazyLock::new(|| {
     compile(
         r"(?xi-u) (?:\b|_) (?:[uifvbxs]|u?int|bytes|utf|base|sha|md|aes|[her]s|o?auth|argon|pbkdf|e[cd]|uuid)
@@ -57,9 +57,10 @@ enum ValueSyntax {
     Field,
     /// `password=x`
     Assignment,
-    /// `login(password=x)` or `{password: x}`, where a literal would have quotes.
+    /// `login(password=x)` or `{password: x}`. A literal would have quotes here, so `x` is likely a variable.
     Argument,
-    /// `password="x"`, `PASSWORD=x`, `--password=x` or `?password=x`, where a variable would have a sigil.
+    /// `password="x"`, `PASSWORD=x`, `--password=x` or `?password=x`. A variable would have a sigil here, so
+    /// `x` is likely a literal.
     Literal,
 }
 

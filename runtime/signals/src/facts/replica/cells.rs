@@ -93,7 +93,7 @@ pub(super) type CellPosition = Result<usize, usize>;
 /// The evidence cells of all signals.
 #[derive(Debug, Clone, Default)]
 pub(super) struct CellTable {
-    /// A faster lookup than `by_signal`. Empty in a copy for reports.
+    /// The slot of each key, which is faster to look up than in `by_signal`. Empty in a copy for reports.
     index: HashMap<CellKey, u32>,
     slots: CowVec<CellSlot>,
     free: Vec<u32>,

@@ -14,7 +14,7 @@ use crate::facts::tally::{RunSums, RunTally};
 pub(super) struct ChangeTracker {
     count: u64,
     removals: u64,
-    /// The facts removed since the last report, or `None` until tracking has started.
+    /// The facts removed since the last `take_removed`, or `None` until tracking has started.
     removed: Option<Vec<Fact>>,
     /// See [`Replica::fingerprint`]; `None` if it must be recomputed.
     fingerprint: Option<u128>,
@@ -33,9 +33,9 @@ impl Replica {
 
     /// Returns a hash of the signals and their run counts, or 0 if there are only built-in signals.
     ///
-    /// It is a sum over entries, so a new fact updates it in constant time. It seeds random choices and is not
-    /// collision-resistant. Origins, times and decayed sums are omitted, so that nodes that learned the same on
-    /// different days choose alike.
+    /// It is a sum over entries, so a new fact updates it in constant time. It seeds random choices and is
+    /// not collision-resistant. Origins, times and decayed sums are omitted, so that nodes that learned the
+    /// same things on different days make the same choices.
     pub fn fingerprint(&mut self) -> u128 {
         let sum = self.changes.fingerprint.unwrap_or_else(|| {
             let signals = self.signals.iter().map(|(id, _)| self.signal_term(*id));
@@ -100,8 +100,8 @@ impl Replica {
                 let id = SignalId::of_parts(&[key.signal.as_bytes(), &scope, &family, &exact]);
                 odd(id).wrapping_mul(runs.into())
             }
-            // A run that was shown nothing changes no cell, so a recurring task would otherwise get the same seed
-            // again.
+            // Count the tallies too: a run that was shown nothing changes no cell, so a recurring task would
+            // otherwise get the same seed again.
             EntryKey::Other(id, origin) if id.kind == TALLY_KIND => {
                 let tally = self.extension(id, origin).and_then(RunTally::read);
                 let runs: u64 = tally
@@ -116,7 +116,8 @@ impl Replica {
     }
 
     fn signal_term(&self, id: SignalId) -> u128 {
-        // An outage is temporary and changes no choice. A second tenant's claim is new to that tenant's jobs.
+        // Skip outages, which are temporary and change no choice. Count the claiming tenants, because a
+        // second tenant's claim makes the signal new to that tenant's jobs.
         let claims = self.claims(id).filter(|claim| !claim.body.is_outage());
         let authors = claims
             .map(|claim| claim.author)
@@ -128,7 +129,8 @@ impl Replica {
     }
 }
 
-/// Returns the ID as an odd number, whose multiples are all distinct.
+/// Returns the ID with its lowest bit set. Multiples of an odd number stay distinct under wrapping
+/// multiplication.
 const fn odd(id: SignalId) -> u128 {
     u128::from_le_bytes(*id.as_bytes()) | 1
 }

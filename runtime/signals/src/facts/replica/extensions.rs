@@ -1,8 +1,8 @@
 //! Storage for extension facts, which are merged like all other facts.
 //!
-//! They are limited by size, because a release cannot judge the value of unknown kinds: these must not fill a node, and
-//! one origin must not fill the shared limit. An index by signal lets an erasure visit only that signal's facts instead
-//! of scanning all of them.
+//! Their total size is limited, because a release cannot judge whether facts of unknown kinds are useful:
+//! they must not fill a node, and one origin must not use up the shared limit. An index by signal lets an
+//! erasure visit only that signal's facts instead of scanning all of them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -77,7 +77,7 @@ impl ExtensionTable {
         })
     }
 
-    /// Returns the entries about a signal, in order, starting at `kind`.
+    /// Returns the entries about a signal whose kind is `kind` or higher, in order.
     pub(super) fn about(&self, signal: SignalId, kind: u8) -> impl Iterator<Item = EntryKey> + '_ {
         let least = ExtensionId { kind, hash: [0; 16] };
         let from = (signal, least, FactOrigin::default());
@@ -100,7 +100,7 @@ impl ExtensionTable {
         let held = self.stored_bytes(fact.id(), origin);
         let more = counted_bytes(fact).saturating_sub(held);
         let by_origin = self.bytes_by_origin.get(&origin).copied().unwrap_or(0);
-        // Tallies leave capacity for the facts that affect runs, such as pins.
+        // Tallies get a lower limit, which leaves capacity for the facts that affect runs, such as pins.
         let limit = |max: usize| {
             if fact.kind == TALLY_KIND && more > 0 {
                 max / 8 * 7

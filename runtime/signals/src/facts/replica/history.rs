@@ -115,8 +115,8 @@ impl UndoLog {
         }
     }
 
-    /// Returns a tree's additions since the version being read: the IDs with a newer claim or task document, and the
-    /// documents with a newer embedding.
+    /// Returns what was added to a scope tree after the version being read: the IDs of the signals and task
+    /// documents, and those of the documents with a newer embedding.
     pub fn additions(&self, tree: ScopeId) -> (BTreeSet<SignalId>, BTreeSet<SignalId>) {
         let Some(version) = self.selected else {
             return Default::default();
@@ -188,7 +188,8 @@ impl UndoLog {
         records.next().map(|(_, earlier)| earlier)
     }
 
-    /// Drops the records of these versions that are not the first one for any pinned version.
+    /// Drops the records in `versions` that no pinned version reads. A pinned version reads only the first
+    /// record of each subject from that version on.
     fn prune(&mut self, versions: std::ops::Range<u64>) {
         let mut unneeded = Vec::new();
         for (version, subjects) in self.by_version.range(versions) {
@@ -272,7 +273,8 @@ impl Replica {
         Some((subject, PreviousValue::of(self.fact(fact.entry()).as_ref())?))
     }
 
-    /// Adds the records that make `version` read like the full copy `copy`. Call this for the newest version first.
+    /// Adds undo records so that reads at `version` see the facts in `copy`, a full copy of the replica. Call
+    /// this for the newest version first.
     pub fn record_copy(&mut self, version: u64, copy: Vec<Fact>) {
         let copy: BTreeMap<EntryKey, Fact> = copy.into_iter().map(|fact| (fact.entry(), fact)).collect();
         let is_versioned = |fact: &Fact| {

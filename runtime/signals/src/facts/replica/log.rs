@@ -113,7 +113,8 @@ impl StreamLog {
         self.proofs.get(&seq).filter(|_| self.is_only_item(seq, item))
     }
 
-    /// Stores an item's proof for as long as the item. Returns `false` unless it is the only item at `seq`.
+    /// Stores an item's proof, which is kept as long as the item is. Returns `false` unless it is the only
+    /// item at `seq`.
     pub(super) fn store_proof(&mut self, seq: u64, item: LogItem, proof: Proof) -> bool {
         let stands = self.is_only_item(seq, item);
         if stands {

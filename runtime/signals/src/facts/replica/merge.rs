@@ -398,7 +398,8 @@ impl Replica {
         !is_decision && evicted_at >= Some(fact.at())
     }
 
-    /// Returns whether an origin should reserve the rest of its stream for evidence and tombstones.
+    /// Returns whether one of an origin's streams has used 7/8 of its entries. The rest is reserved for
+    /// evidence and tombstones.
     pub fn is_nearly_full(&self, origin: FactOrigin) -> bool {
         self.logs
             .iter()
@@ -476,7 +477,7 @@ impl Replica {
     }
 }
 
-/// Returns the signal that a fact is, or is about.
+/// Returns the ID of the signal that a fact contains or refers to.
 const fn subject(fact: &Fact) -> Option<SignalId> {
     match fact {
         Fact::Signal { signal, .. } => Some(signal.id),
@@ -486,8 +487,9 @@ const fn subject(fact: &Fact) -> Option<SignalId> {
     }
 }
 
-/// Whether every tombstone on an origin covers this entry of it. That holds for evidence, which is no longer trusted,
-/// and for extension facts, which this release may be unable to judge. Signals are retained for auditing.
+/// Whether any tombstone on an entry's origin covers the entry, whatever its reason. True for evidence, which
+/// is no longer trusted, and for extension facts, which this release may be unable to judge. Signals are
+/// retained for auditing.
 const fn is_revoked_with_origin(entry: EntryKey) -> bool {
     entry.is_evidence() || matches!(entry, EntryKey::Other(..))
 }
@@ -676,9 +678,9 @@ impl Replica {
         scope_cells.chain(tombs).chain(signals).chain(others).collect()
     }
 
-    /// Rewinds the streams whose facts an expired tombstone excluded, so that these are requested again: peers may have
-    /// facts that were written since. This node's own streams are exempt, because rewinding them would hide its later
-    /// writes from all peers.
+    /// Rewinds the versions of the streams whose facts an expired tombstone excluded, so that those facts are
+    /// requested again: peers may have facts that were written after the tombstone. This node's own streams
+    /// are exempt, because rewinding them would hide its later writes from all peers.
     fn rewind_excluded(&mut self, target: TombstoneTarget) {
         for (stream, least) in self.excluded_from.remove(&target).unwrap_or_default() {
             let log = self.logs.find_mut(stream).filter(|log| !log.is_local);

@@ -9,8 +9,8 @@ use anthill_contracts::knowledge::signal::FactOrigin;
 use super::Replica;
 use crate::facts::fact::{ExtensionFact, ScopeId};
 
-/// A task that taught a lesson. The content is the job's ID and the masked task. The key starts with the ID of the
-/// lesson that the task first taught, from which others may have inherited it.
+/// A task that taught a lesson. The content is the job's ID and the redacted task. The key starts with the ID
+/// of the lesson that the task originally taught, since other lessons may inherit the task from it.
 pub const TASK: u8 = 145;
 
 /// Records which lesson supersedes the note's lesson. The content is the time of the decision, followed by the
@@ -42,15 +42,15 @@ pub const IMPRESSIONS: u8 = 153;
 /// The cost of a scope's checked tasks, by day. The key is the scope's ID.
 pub const COSTS: u8 = 154;
 
-/// A model's reply in work that a person has rejected. The key is the reply's hash.
+/// Marks a model reply that was used in work that a person rejected. The key is the reply's hash.
 pub const REJECTED_REPLY: u8 = 155;
 
-/// Relevance feedback: for each word of one of a lesson's tasks, the number of successful tasks that had it. The key is
-/// that document's hash. The content has only counts, no words.
+/// Relevance feedback for one of a lesson's tasks: for each of its words, the number of successful tasks that
+/// contained the word. The key is the hash of the task's document. The content has only counts, no words.
 pub const TERM_FEEDBACK: u8 = 156;
 
-/// Prompts peers to purge their files, because an erasure has withdrawn tasks whose lessons remain. The content is the
-/// time of the erasure.
+/// Prompts peers to purge their database files, because an erasure has removed tasks while their lessons
+/// remain. The content is the time of the erasure.
 pub const ERASURE: u8 = 157;
 
 /// All kinds of notes.

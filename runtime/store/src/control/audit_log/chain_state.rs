@@ -1,6 +1,8 @@
-//! The sealed state of the audit log's hash chains: both ends of each chain, and a root that counts all entries.
+//! The sealed (hash-protected) state of the audit log's hash chains: both ends of each chain, and a root that
+//! counts all entries.
 //!
-//! A state that does not match its seal is treated as missing. This is detected because the counts then differ.
+//! A state that does not match its seal is treated as missing. A missing chain is detected because the root's
+//! count then differs from the chains' total.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,7 +60,7 @@ struct RootState {
     number: i64,
     /// Sum of the lengths of all chains.
     length: u64,
-    /// Violations whose evidence a later write has removed.
+    /// Violations that are recorded here because a later write has removed the evidence for them.
     findings: Vec<TamperFinding>,
 }
 
@@ -66,7 +68,8 @@ struct RootState {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct TamperFinding {
     flaw: String,
-    /// Time of the first entry appended after the finding. The time in a row that was tampered with cannot be trusted.
+    /// Time of the first entry appended after the finding. The affected rows' own times cannot be used,
+    /// because they may have been tampered with.
     until: Option<Timestamp>,
 }
 
@@ -187,7 +190,8 @@ impl AuditChains {
     pub fn expire(&mut self, before: Timestamp, occupied: &BTreeSet<String>) {
         let findings = &mut self.root.findings;
         findings.retain(|finding| finding.until.is_none_or(|until| until >= before));
-        // A missing chain or chain end has no row that could expire, so turn it into a finding, which does expire.
+        // Retention cannot expire a missing chain or chain end, which has no row. Turn it into a finding,
+        // which does expire.
         let mut errors = Vec::from_iter(self.missing_chains());
         self.root.length = self.length();
         for (name, chain) in &mut self.chains {
@@ -202,8 +206,8 @@ impl AuditChains {
         }
     }
 
-    /// Records a violation as a finding. At the limit it replaces the newest finding, which would have expired no
-    /// later.
+    /// Records a violation as a finding. At `FINDINGS_MAX` it replaces the newest finding, which would have
+    /// expired no later than this one.
     fn record_finding(&mut self, flaw: String) {
         self.root.findings.truncate(FINDINGS_MAX - 1);
         self.root.findings.push(TamperFinding { flaw, until: None });

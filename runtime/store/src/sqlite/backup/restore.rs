@@ -150,7 +150,7 @@ pub(super) fn move_aside(dir: &Path, now: Timestamp) -> io::Result<Option<PathBu
     let name = format!("{REPLACED_PREFIX}{}", now.to_string().replace(['-', ':'], ""));
     let aside = dir.join(&name);
     if let Some(earlier) = read_marker(dir)? {
-        // These entries come from the backup of an interrupted restore.
+        // Any entries here were moved in by the interrupted restore, so they are not the original data.
         if layout::has_data(dir) {
             directory::private_dir_builder().create(&aside)?;
             move_entries(layout::replaced_entries(), dir, &aside)?;

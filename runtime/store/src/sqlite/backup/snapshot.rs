@@ -128,7 +128,8 @@ fn copy_immutable(dir: &Path, copy: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Copies a file or an upload completely, or not at all. An upload is renamed before its files are removed.
+/// Copies a file or an upload directory completely, or not at all. Removal renames an upload first, so a
+/// partial copy is detected by the source being gone.
 fn copy_whole(dir: &Path, copy: &Path, path: &Path) -> io::Result<()> {
     let source = dir.join(path);
     // The open handle prevents the inode number from being reused.

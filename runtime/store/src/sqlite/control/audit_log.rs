@@ -37,7 +37,7 @@ const CHAINS_TABLE: &str = "
     ) STRICT, WITHOUT ROWID;
 ";
 
-/// The columns that [`parse_entry`] reads, before the link.
+/// The columns that [`parse_entry`] reads, except the last one, `link`.
 const COLUMNS: &str = "number, at, tenant, principal, command, object, outcome, hash";
 
 /// Creates the tables and chains the entries of format 2, within the caller's transaction.
@@ -47,7 +47,8 @@ pub(super) fn set_up(conn: &Connection) -> rusqlite::Result<()> {
     conn.execute_batch(TABLE)?;
     conn.execute_batch(CHAINS_TABLE)?;
     if has_column(conn, "audit", "link")? {
-        // Another process has migrated it, or its format number was reset. Chaining it again would hide tampering.
+        // Another process has migrated the table, or the format number was reset. Chaining the entries again
+        // would hide tampering.
         return Ok(());
     }
     conn.execute_batch("ALTER TABLE audit ADD COLUMN link BLOB NOT NULL DEFAULT x''")?;

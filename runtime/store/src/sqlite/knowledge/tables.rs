@@ -70,9 +70,10 @@ fn create_tables(conn: &mut Connection) -> rusqlite::Result<()> {
     tx.commit()
 }
 
-/// Upgrades to the current format. All formats have the same tables, and the number only locks out older versions. A
-/// version that uses format 1 would change facts without recording them in the undo log. With format 2 it cannot read
-/// the receipts of external agents, and with format 3 it supports neither exact lesson IDs nor the credit in receipts.
+/// Upgrades to the current format. All formats have the same tables, and the number only locks out older
+/// anthill versions. Those with format 1 would change facts without recording them in the undo log, those
+/// with format 2 cannot read the receipts of external agents, and those with format 3 support neither exact
+/// lesson IDs nor the credit in receipts.
 fn upgrade(conn: &Connection) -> rusqlite::Result<()> {
     conn.execute_batch(&format!(
         "CREATE INDEX IF NOT EXISTS open_receipts ON receipts (at) WHERE {IS_OPEN}"

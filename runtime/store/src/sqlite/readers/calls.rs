@@ -1,4 +1,5 @@
-//! Reads of effect ledgers: from the `calls` table, and from the journals of jobs for which it is out of date.
+//! Reads effect ledgers from the `calls` table, or from a job's journal if its rows in the table are out of
+//! date.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -77,7 +78,7 @@ impl StoreReader {
         {
             return Ok((rows, BTreeSet::new()));
         }
-        // Determine these first, so that a job that is projected in between is counted once.
+        // Find the lagging jobs before querying, so that a job that is projected in between is counted once.
         let lagging: BTreeSet<JobId> = self.lagging_leases()?.iter().map(|lease| lease.job_id).collect();
         let is_current = |job_id| !lagging.contains(&job_id) && !self.is_removed(job_id);
         if let Some(rows) = self.query_views(|views| listed(views, &is_current)) {

@@ -66,7 +66,7 @@ pub(crate) fn list(
 /// Builds the query of [`list`]. It names its index, because the planner has no statistics to choose one by.
 fn list_sql(filter: &CallFilter) -> String {
     let (index, of_id) = match filter.id_prefix.as_deref() {
-        // Ids start with `approval_` or `call_`, so the first letter selects the column.
+        // IDs start with `approval_` or `call_`, so the first letter selects the column.
         Some(prefix) if prefix.starts_with('a') => (
             "INDEXED BY calls_by_approval",
             "approval_id >= ?5 AND approval_id < ?6",

@@ -82,8 +82,8 @@ impl<'a> WriteGroup<'a> {
         Ok(answer)
     }
 
-    /// Updates the lease rows. Each must still hold the values that this writer expects, which is the fence of last
-    /// resort.
+    /// Updates the lease rows. As a final fencing check, each must still hold the epoch and sequence number
+    /// that this writer expects.
     pub(super) fn finish(mut self) -> Result<GroupCommitReport, StoreError> {
         for (job_id, LeaseUpdate { before, bytes }) in std::mem::take(&mut self.lease_updates) {
             let lease = self.heads.get(&job_id).expect("a job that moved has a head");

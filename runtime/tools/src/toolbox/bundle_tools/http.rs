@@ -323,7 +323,8 @@ async fn response_text(response: Response, redactor: &Redactor) -> Result<String
         });
     }
     if !status.is_success() {
-        // Redact before adding a prefix: JSON may escape a secret, and is only recognized at the start of a text.
+        // Redact before adding a prefix: JSON may escape a secret, and the redactor recognizes JSON only at
+        // the start of a text.
         return Err(status_error(
             status,
             &redactor.redact(&String::from_utf8_lossy(&bytes)),
@@ -406,7 +407,7 @@ fn transport_error(error: &reqwest::Error) -> ToolOutput {
     };
     let text = format!("{what}{causes}");
     if is_private {
-        // Another attempt would also be rejected.
+        // The address is not allowed, so a retry would be rejected too.
         ToolOutput::failure(text)
     } else {
         ToolOutput::unknown(text)

@@ -73,7 +73,8 @@ pub(super) async fn send(mut process: Box<dyn Process>, args: &Value) -> WriteOu
         }
     };
     match exit.code {
-        // A child process that was killed may have been performing the write.
+        // If a child process was killed, the outcome is unknown, because that process may have been
+        // performing the write.
         Some(0) if !exit.is_cut => {
             WriteOutcome::Done(truncate_write_result(String::from_utf8_lossy(&said).trim_end()))
         }

@@ -14,8 +14,9 @@ use crate::toolbox::output::OUTPUT_BYTES_MAX;
 /// The file with a skill's instructions.
 const INSTRUCTIONS: &str = "SKILL.md";
 
-/// A shell script that runs a command in the directory given as its first argument, because skills refer to files and
-/// modules relative to it. Validators report on stdout or stderr, so both are captured.
+/// A shell script that runs a command in the directory given as its first argument, because skills refer to
+/// files and modules relative to that directory. It merges stderr into stdout, because a skill's validation
+/// scripts may report on either.
 const IN_DIRECTORY: &str = r#"cd "$0" && export PYTHONPATH="$PWD" && exec "$@" 2>&1"#;
 
 /// Maximum size of a script's arguments. A command that cannot be started would pause the whole job.

@@ -102,7 +102,7 @@ impl WriteToolCall<'_> {
                     sent.unwrap_or_else(|timeout| WriteOutcome::Unknown(timeout.text))
                 }
                 Err(failure) if failure.concerns_job => return Err(ToolOutput::not_begun(failure)),
-                // The start panicked, possibly after the process was created.
+                // Starting the program panicked, possibly after its process was created.
                 Err(failure) => WriteOutcome::Unknown(failure.detail),
             },
             ToolRun::Http(http) => {

@@ -15,7 +15,7 @@ use anthill_documents::workspace::tree::{
     DEPTH_MAX, FileChanges, FileTree, TreeEntry, TreeEntryKind, check_file, is_git,
 };
 
-/// Maximum length of a path, and of one component.
+/// Maximum lengths in bytes of a whole path and of one path component.
 const PATH_BYTES_MAX: [usize; 2] = [1024, 255];
 
 const BYTE_ORDER_MARK: char = '\u{feff}';

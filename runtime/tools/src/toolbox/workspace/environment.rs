@@ -163,11 +163,12 @@ impl CommandEnvironment {
                 text(root.parent().unwrap_or(root)),
             ),
         ];
-        // `uv run` would reinstall the project for the copy's new inodes, which needs the network.
+        // In a copy the files have new inodes, so `uv run` would reinstall the project, which needs the
+        // network.
         if program.may.network.is_off() && tree.0.contains_key("uv.lock") && root.join(".venv").exists() {
             variables.push(("UV_NO_SYNC".into(), "1".to_owned()));
         }
-        // Otherwise tests would import a version that is installed elsewhere.
+        // Put the project on the import path, or tests would import a version that is installed elsewhere.
         let mut imports: Vec<PathBuf> = Vec::new();
         if tree.0.contains_key("pyproject.toml") || tree.0.contains_key("setup.py") {
             imports.push(if tree.has_directory("src") {

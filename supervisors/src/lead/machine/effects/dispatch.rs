@@ -67,7 +67,7 @@ impl PendingCall<'_> {
     }
 }
 
-/// The follow-up once an agent that was ordered to stop has done so.
+/// The action to take once an agent has obeyed an order to stop.
 #[derive(Debug, Clone)]
 pub(crate) enum AfterStop {
     /// Fail the agent's task, or pause the job.
@@ -248,7 +248,8 @@ impl<B: MutantConfig> Lead<B> {
         let mut ruling = self.evaluate_policy(call);
         let entry = self.journal.job.calls.get(call_id);
         let is_draft = self.is_draft();
-        // A question reaches a person as an approval request, and is answered by editing the arguments.
+        // A tool's question reaches a person as an approval request, and is answered by editing the
+        // arguments.
         let question = call
             .intent
             .question
@@ -396,7 +397,8 @@ impl<B: MutantConfig> Lead<B> {
             .filter(|_| call.effect().writes() && !self.is_draft())?;
         let job = &self.journal.job;
         let is_marked = job.spec.as_ref()?.labels.contains_key(JobSpec::RESTORED_LABEL);
-        // The backup contains the write's idempotency key, and recovery resends only within the key's lifetime.
+        // A resend is safe: the backup contains the write's idempotency key, and recovery resends only within
+        // the key's lifetime.
         let is_resend = job.calls.get(call.intent.call_id).is_some_and(|entry| {
             entry.effect == EffectClass::IdempotentWrite
                 && entry.state == CallState::Prepared

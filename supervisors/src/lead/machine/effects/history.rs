@@ -37,8 +37,8 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Returns the writes from before a task's run that starts at step `start`: the writes of its earlier attempts and
-    /// rounds, and of the tasks that it replaces.
+    /// Returns the writes made before the task's run that starts at step `start`: those of its earlier
+    /// attempts and rounds, and of the tasks that it replaces.
     pub(crate) fn earlier_writes(&self, task_id: TaskId, start: u32) -> impl Iterator<Item = &LedgerEntry> {
         let own = self.journal.job.calls.of_task(task_id);
         let own = own.filter(move |entry| entry.is_earlier || entry.seq < start);
@@ -192,7 +192,8 @@ impl<B: MutantConfig> Lead<B> {
     /// Whether a restarted program requests a different write from the one that took effect, or was approved, just
     /// before the restart.
     pub(crate) fn has_diverged(&self, task_id: TaskId, intent: &CallIntent) -> bool {
-        // A write that this run already has in the ledger has not diverged, and the open call may be nested within it.
+        // A call that is already in this run's ledger has not diverged. The write that has no step yet may be
+        // nested within it.
         let own = self.journal.job.calls.get(intent.call_id);
         if own.is_some_and(|entry| self.is_in_current_run(entry)) {
             return false;
@@ -306,14 +307,15 @@ pub(crate) fn same_call_as(intent: &CallIntent) -> impl Fn(&LedgerEntry) -> bool
     move |entry| entry.tool == intent.call.tool && entry.digests().any(|digest| digests.contains(&digest))
 }
 
-/// Whether `step` ended a model's round, given that `next` follows it. That is the case for a final answer and for any
-/// step of its review.
+/// Whether `step` ended a model's round, given that `next` follows it. A round ends with a final answer or
+/// with any step of that answer's review.
 fn ends_round(step: &StepRecord, next: &StepRecord) -> bool {
     let details = step.details.as_deref();
     match &step.kind {
         _ if step.phase == StepPhase::Review || step.round != next.round => true,
         StepKind::Tool { tool, .. } => tool == POST_ARTIFACT,
-        // A failed try does not count as a step, and a response with tool calls is followed by their steps.
+        // A response is a final answer if the next step is another model call instead of a tool call. Failed
+        // tries and summaries are not answers.
         StepKind::Model { .. } => {
             (step.cost.steps > 0 || details.is_some_and(|details| details.cached))
                 && !details.is_some_and(|details| details.summary)

@@ -110,8 +110,8 @@ impl Inheritance {
             inheritance.replayed.extend(entry.replays);
             let original = entry.replays.and_then(|of| parent.calls.get(of));
             let is_in_effect = original.unwrap_or(entry).is_in_effect();
-            // A draft also replays calls that had no effect. The policy is evaluated again, and a live fork needs new
-            // approvals.
+            // A draft also replays calls that had no effect, except for policy denials, because the policy is
+            // evaluated again. A live fork does not, because it needs new approvals.
             let is_settled =
                 output.is_some() && (entry.state != CallState::Denied || entry.settled_by.is_some());
             if is_in_effect || is_draft && is_settled && (entry.effect.writes() || entry.approval.is_some()) {
@@ -217,7 +217,8 @@ impl Inheritance {
         let open = open.filter(|call| {
             self.rows.is_empty() || self.rows.is_latest(root_of(job, task_id), call.entry.call_id)
         });
-        // A call that the parent replayed from its own ledger is not a second write.
+        // Skip a call that the parent replayed from its own ledger, because it is not a second write, unless
+        // the task must receive the parent's exact outcomes.
         let open =
             open.filter(|call| call.entry.replays.is_none_or(|of| self.get(of).is_none()) || is_served());
         let open = open.filter(|call| call.task_id == Some(task_id) || !is_superseded(&call.entry));

@@ -17,7 +17,8 @@ use crate::lead::machine::plan::parts::{calls_below, root_of};
 #[derive(Debug, Default)]
 pub(crate) struct RowHistory {
     writes: BTreeMap<TaskId, Vec<RowWrite>>,
-    /// The jobs that were loaded. `reused_from` has the jobs whose results they reused.
+    /// The jobs that were loaded. For each row, `reused_from` has the earlier jobs whose results these jobs
+    /// reused.
     jobs: BTreeSet<JobId>,
     reused_from: BTreeMap<TaskId, BTreeSet<JobId>>,
     undone: BTreeSet<ToolCallId>,

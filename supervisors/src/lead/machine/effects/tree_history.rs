@@ -102,7 +102,7 @@ impl<B: MutantConfig> Lead<B> {
 
     fn relation_of(&self, task_id: TaskId, entry: &LedgerEntry) -> StepRelation {
         match self.relation(task_id, entry.task_id, entry.seq) {
-            // The write's task restarted between the write and its step.
+            // The write's task restarted after the write, before its step was recorded.
             StepRelation::Preceding
                 if entry.is_earlier
                     && lineage(&self.journal.job, task_id).any(|above| above == entry.task_id) =>

@@ -38,8 +38,9 @@ impl TurnWrites {
         }
     }
 
-    /// Drops the data that was deleted with the turn's job, whose writes in doubt had been resolved by then. A write
-    /// with `once` may have been resolved either way or undone, so it is neither replayed nor resent.
+    /// Drops the data that was deleted with the turn's job. Deletion requires all writes in doubt to be
+    /// resolved, but the resolutions are lost. A write with `once` may thus have been confirmed, denied or
+    /// undone, so it is marked as in doubt and is neither replayed nor resent.
     pub(crate) fn mark_job_deleted(&mut self) {
         self.writes
             .retain(|write| write.once.is_some() || write.is_in_effect());

@@ -1,8 +1,8 @@
 //! Write deduplication: which calls are replayed from the effect ledger, and which are new writes.
 //!
-//! A run is one round of one attempt. Each write from outside the current run is replayed for one identical call.
-//! Within a run, a repeated write is intentional if it comes from a program, or from a model after another write or an
-//! edit.
+//! A run is one round of one attempt. Each write from outside the current run is replayed for one identical
+//! call. Within a run, a repeated write counts as intentional if a program makes it, or if a model makes it
+//! after another write or an edit.
 
 use anthill_actors::dispatch::{CallIntent, CallOrder};
 use anthill_contracts::digest::Digest;
@@ -39,7 +39,8 @@ impl<B: MutantConfig> Lead<B> {
                 .filter(|entry| has_outcome(entry) && is_equal(entry))
                 .last()
         {
-            // A concurrent subtask's write is no reason for this task to write again.
+            // Only later writes by this task or its own subtasks justify repeating the write. Those of
+            // concurrent subtasks do not.
             let root = root_of(job, task_id);
             let is_own = |write: &&LedgerEntry| {
                 root_of(job, write.task_id) != root
@@ -191,7 +192,8 @@ impl<B: MutantConfig> Lead<B> {
         };
         let inheritance = &self.journal.inheritance;
         let inherited = inheritance.get(of);
-        // The parent's later responses match only the exact outcome that its agent read.
+        // The forked job's recorded responses apply only if the agent reads exactly the same outcome as its
+        // counterpart did.
         let is_served = self.is_served(task_id);
         if let Some(order) = inherited
             .filter(|call| is_served || !call.entry.is_in_effect())
@@ -283,7 +285,7 @@ impl<B: MutantConfig> Lead<B> {
             .is_some_and(|details| details.cached)
     }
 
-    /// Whether an identical call may be accidental, because the agent has lost track.
+    /// Whether an identical call may be accidental, because the agent has lost track of its earlier calls.
     fn may_repeat_by_mistake(&self, task_id: TaskId, intent: &CallIntent) -> bool {
         let tool = self.roles.own_tools().tools.get(&intent.call.tool);
         self.runs_model(task_id) && tool.is_none_or(|tool| tool.repeats != Repeats::Allowed)

@@ -1,9 +1,9 @@
 //! Delivery of writes, and recovery of a write with an unknown outcome through its idempotency key, its probe or a
 //! person.
 //!
-//! Invariant: a write that may have taken effect is resent only with the same key within that key's lifetime, or after
-//! a probe found no trace of it. That probe must start a full settling time after this lead knew that the sender was
-//! gone.
+//! Invariant: a write that may have taken effect is resent only with the same key within that key's lifetime,
+//! or after a probe found no trace of it. That probe must not start until the tool's settling time has passed
+//! since this lead learned that the sender was gone.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -200,8 +200,9 @@ impl<B: MutantConfig> Lead<B> {
         true
     }
 
-    /// Stops tracking a program's own write when the program makes a nested request. A hold that blocks that request
-    /// has not aborted the write, and the agent declares the write again before it reports the outcome.
+    /// Stops tracking a write that a program performs itself, when the program makes a nested request. A hold
+    /// that blocks the nested request must not count as aborting the write. The agent declares the write
+    /// again before it reports the outcome.
     pub(crate) fn leave_enclosing_write(&mut self, task_id: TaskId) {
         let sending = self
             .effects
@@ -254,7 +255,7 @@ impl<B: MutantConfig> Lead<B> {
                 .checked_sub(age_ms)?
                 .checked_sub(u64::from(tool.seconds_max()) * 1000)
         };
-        // The key of a program's own step never expires.
+        // The idempotency key of a write that a program performs itself never expires.
         let is_own_step = |entry: &LedgerEntry| {
             entry.effect == EffectClass::IdempotentWrite
                 && !self.roles.own_tools().tools.contains_key(&entry.tool)
@@ -297,7 +298,7 @@ impl<B: MutantConfig> Lead<B> {
                 (CallState::Prepared, String::new())
             }
             (WriteStep::Send, WriteOutcome::NoEffect(detail)) if !is_ambiguous => (CallState::Failed, detail),
-            // The agent repeats its intent, together with the question.
+            // The tool asked a question. The agent requests the call again, with that question attached.
             (WriteStep::Send, WriteOutcome::Asks(detail)) if !is_ambiguous => (CallState::Allowed, detail),
             // A rejected resend, for example because of bad credentials, reveals nothing about the earlier send.
             (WriteStep::Send, WriteOutcome::NoEffect(detail)) => {

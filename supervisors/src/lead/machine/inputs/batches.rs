@@ -11,8 +11,8 @@ use anthill_contracts::job::state::JobState;
 const AGENTS_PER_CHILD: u32 = 8;
 const CHILDREN_MAX: u32 = 16;
 
-/// A job pauses if this many of its first rows fail. Each retry multiplies the limit, so that a table with a bad start
-/// can finish.
+/// A job pauses if this many of its first rows fail. Each retry multiplies the limit by the same number, so
+/// that a table with a bad start can finish.
 const FAILURES_MAX: usize = 10;
 
 /// Returns the number of child jobs that run concurrently. They share `work.workers_max`.

@@ -134,8 +134,9 @@ impl<B: MutantConfig> Lead<B> {
             .map(|task_id| root_of(job, *task_id))
             .collect();
         let has_other_work = open.any(|row| !suspects.contains(row));
-        // With no other work left, the row is blamed if a later row succeeded, or if it failed more often than a short
-        // outage explains. A batch must never block the batches after it.
+        // With no other work left, fail the row if a later row succeeded, or if it has failed more often than
+        // a short outage explains. A child job always fails it, because its batch must not block later
+        // batches.
         let root = root_of(job, task_id);
         let mut later = rows.tasks.iter().skip_while(|row| **row != root);
         let is_overtaken = later

@@ -312,7 +312,8 @@ impl JournalBuffer {
         }
     }
 
-    /// Releases the reservations that earlier leads left for a node's tasks, which may no longer be on its list.
+    /// Releases the reservations that earlier leads left for a plan node's tasks, including tasks that the
+    /// node no longer has.
     pub(crate) fn release_node(&mut self, index: usize) {
         let held = self.job.ledger.outstanding().map(|(task_id, ..)| task_id);
         let own = held.filter(|task_id| self.job.node_of(*task_id).is_some_and(|(node, _)| node == index));
@@ -344,7 +345,8 @@ impl JournalBuffer {
     }
 }
 
-/// Whether an event can change the outcome of a waiting call. The most frequent events cannot.
+/// Whether an event can change the outcome of a waiting call. The most frequent events cannot, so they skip
+/// that check.
 const fn may_end_wait(event: &JobEvent) -> bool {
     !matches!(
         event,

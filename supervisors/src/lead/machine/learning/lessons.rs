@@ -34,7 +34,7 @@ impl JournalBuffer {
         if self.open_receipt(task_id).is_none() {
             return;
         }
-        // A revision need not repeat the lessons of an earlier version.
+        // If a revision proposes no lessons of its own, carry over those of the earlier version.
         if lessons.iter().all(|lesson| lesson.source == TOOL_SOURCE) {
             let earlier = self.proposals(task_id).iter();
             lessons.extend(
@@ -47,7 +47,7 @@ impl JournalBuffer {
         }
         let answer = String::from_utf8_lossy(body.bytes());
         lessons.extend(self.lessons_of_objection(task_id, Some(&answer)));
-        // The review decides which polarity counts.
+        // Apply the limit to each polarity separately, because the review decides later which one counts.
         lessons.sort_by_key(rank);
         let mut counts = [0; 2];
         lessons.retain(|lesson| {
@@ -120,8 +120,8 @@ impl JournalBuffer {
         lessons
     }
 
-    /// Returns an accepted first answer as an example. Only a role whose work was rejected before needs one, which its
-    /// receipt shows.
+    /// Returns an accepted first answer as an example. Only a role whose work was rejected before needs one,
+    /// so the task's receipt must include an objection or an example.
     fn accepted_example(&self, task_id: TaskId, answer: &str) -> Option<Proposal> {
         let mut shown = self
             .open_receipt(task_id)?

@@ -1,4 +1,5 @@
-//! Passes people's objections to a parent's work on to its fork, so that the fork is not served the rejected work.
+//! Passes people's objections on from a forked job to its fork, so that the fork is not served the rejected
+//! work.
 
 use std::sync::Arc;
 

@@ -341,7 +341,8 @@ impl JournalBuffer {
                     // Unmeasured work is self-reported: by submitting it, the agent claims that it is good.
                     outcomes.push(self.outcome(receipt_id, SCORE_FULL, EvidenceClass::SelfReport));
                 }
-                // For a routed model, revisions are accounted for by their cost instead.
+                // If the model was chosen by routing, revisions do not lower its score, because they already
+                // raise its cost.
                 if task.model.is_none() && was_revised(task) {
                     outcomes = as_first_attempt(outcomes);
                 }
@@ -425,8 +426,8 @@ impl JournalBuffer {
         (gave_none || (contradicted && task.status == TaskStatus::Succeeded)).then_some(0)
     }
 
-    /// Returns the subplan that a task is redoing because the previous result did not meet its `until`, with that
-    /// condition. Returns `None` for the task of a dropped node.
+    /// If a task is redoing its work because its subplan's previous round did not meet `until`, returns that
+    /// subplan's index and condition. Returns `None` for the task of a dropped node.
     fn redone_subplan(&self, task_id: TaskId) -> Option<(usize, &PlanCondition)> {
         let (plan, (index, node)) = self.job.plan.as_ref().zip(self.job.node_of(task_id))?;
         if node.within.is_none() || self.job.nodes[index].is_dropped() {
@@ -494,8 +495,8 @@ fn was_revised(task: &TaskState) -> bool {
     violations.any(|violation| violation.reason.judges_work())
 }
 
-/// Scores revised work as its rejected first version. The final score is retained as a self-report, which changes no
-/// weights but lets the agent propose lessons.
+/// Scores revised work by its first version, which was rejected. The final score is retained as a
+/// self-report, which changes no weights but lets the agent propose lessons.
 fn as_first_attempt(mut outcomes: Vec<ScoredOutcome>) -> Vec<ScoredOutcome> {
     let measured = outcomes
         .first()

@@ -338,8 +338,8 @@ impl<'a> AgentProfile<'a> {
     fn schemas(&self, role: &ReadyRole) -> Vec<String> {
         let bundle = self.roles.bundle();
         let reads_text = self.reads_text(role);
-        // Strategies listed by the bundle are given as text. Those listed by a composer are for a model that does not
-        // understand language.
+        // Strategies whose values the bundle lists are given to the agent as text. The others come from a
+        // composer, and apply only to the default provider's models, which do not understand language.
         let follows = |strategy: &&String| match bundle.strategy_values(strategy) {
             Some(_) => reads_text,
             None => !self.has_language(role),

@@ -1,8 +1,8 @@
 //! Ensemble nodes, which have `width` or `debate`: adding their attempts and statements to the plan, and selecting a
 //! result.
 //!
-//! No state is retained between moves. Each move is derived from the members' journaled states, so a later lead
-//! continues in the same way.
+//! No state is retained between actions. Each action is derived from the members' journaled states, so a
+//! later lead continues in the same way.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -150,7 +150,7 @@ impl<B: MutantConfig> Lead<B> {
                 .any(|dep| is_input(dep) && !standing.is_finished(dep))
     }
 
-    /// Makes an ensemble node's next move. Returns `false` if it must wait.
+    /// Performs an ensemble node's next action. Returns `false` if it must wait.
     pub(crate) fn advance_ensemble(&mut self, index: usize, node: &PlanNode) -> bool {
         let indexes = members(&self.journal.job, &node.id);
         let is_skipped = |member: &usize| {

@@ -115,7 +115,7 @@ impl Invalidator<'_> {
         };
         let tasks = self.journal.job.tasks.iter().filter(|(_, task)| is_cut_off(task));
         let mut cut_off: Vec<TaskId> = tasks.map(|(task_id, _)| *task_id).collect();
-        // The job must not succeed on writes that were undone.
+        // Redo the tasks that rely on a write that was undone, or the job would succeed without that write.
         let entries = self.journal.job.calls.entries().iter();
         let relies = |entry: &&LedgerEntry| {
             let write = entry

@@ -62,8 +62,8 @@ impl<B: MutantConfig> Lead<B> {
             return self.launch_ensemble(index);
         }
         let deps = self.progress().dep_indexes(index);
-        // A resumed lead rediscovers failed nodes only by launching them, so a node must wait for all its dependencies,
-        // even those later in the list.
+        // Wait for all dependencies, even those later in the plan, because a resumed lead learns that a node
+        // failed only when it launches that node.
         if !deps.iter().all(|dep| self.progress().is_finished(*dep)) {
             return false;
         }

@@ -270,7 +270,8 @@ impl<'a> PlanProgress<'a> {
         PROPOSALS_MAX * (1 + planning.map_or(0, |task| task.base().times))
     }
 
-    /// Returns the next plan version. Snapshots written by older versions do not count the first plan.
+    /// Returns the next plan version. Job snapshots written by older anthill versions record the first plan
+    /// as version 0 instead of 1.
     pub(crate) fn next_version(&self) -> u32 {
         self.job.plan_version.max(1) + 1
     }
@@ -384,8 +385,8 @@ impl<'a> PlanProgress<'a> {
         task.is_some_and(|task| task.status == TaskStatus::Failed)
     }
 
-    /// Whether a node or any of its transitive dependencies is outdated. The flag itself propagates only one step at a
-    /// time, as each node is redone.
+    /// Whether a node or any of its transitive dependencies is outdated. `is_outdated` alone is not enough,
+    /// because a node becomes outdated only once its direct dependency is redone.
     pub(crate) fn depends_on_outdated(&self, index: usize) -> bool {
         let mut seen = BTreeSet::from([index]);
         let mut open = vec![index];

@@ -56,7 +56,7 @@ impl<B: MutantConfig> Lead<B> {
         self.advance_nodes();
     }
 
-    /// Requests a plan. If the spec leaves the shape open, this first recalls what was learned about plans.
+    /// Requests a plan. With `Shape::Auto`, this first recalls what was learned about plans.
     pub(crate) fn make_plan(&mut self) {
         let key = AgentKey {
             task_id: TaskId::planning(self.journal.job.job_id),

@@ -99,7 +99,7 @@ impl<B: MutantConfig> Lead<B> {
             let mut deps = self.progress().dep_indexes(index);
             let restarts = self.may_restart(index);
             if restarts {
-                // The subplan's own last node is reopened with it, so do not wait for that.
+                // The subplan's own last node is reopened together with the subplan, so do not wait for it.
                 deps.pop();
             }
             let is_due = deps.iter().all(|dep| self.progress().is_finished(*dep))

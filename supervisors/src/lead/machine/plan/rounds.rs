@@ -63,7 +63,8 @@ impl SubplanRounds<'_> {
                 .is_some_and(|(plan, (_, inner))| is_within(plan, inner, &node.id))
         };
         let mut entries = job.calls.entries().iter();
-        // A new round has new tasks, which a write in doubt would not block.
+        // Start no round after an irreversible write or a write in doubt. The round's new tasks would not be
+        // blocked by it, and could repeat it.
         let is_final = entries.any(|entry| {
             (entry.forbids_retry() || entry.state == CallState::InDoubt) && is_inside(entry.task_id)
         });

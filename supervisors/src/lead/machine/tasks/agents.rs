@@ -28,8 +28,8 @@ impl<B: MutantConfig> Lead<B> {
             self.release_concurrent_reservations(key.task_id);
             self.workspace.stale_copies.remove(&key.task_id);
             self.phases.enter(key.task_id, TaskPhase::Working(key));
-            // A worker that reads no recorded data can start at once: its first step waits for a reservation, which is
-            // journaled after everything that it starts with.
+            // A worker that reads no recorded data need not wait for a sync. Its first step waits for a
+            // reservation, which is journaled after all the events that its assignment depends on.
             let reads_nothing = self.progress().needs_no_recorded_blobs(key.task_id)
                 && !self.owners.contains_key(&key.task_id)
                 && !self.journal.job.has_workspace();

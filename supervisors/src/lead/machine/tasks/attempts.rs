@@ -111,7 +111,8 @@ impl<B: MutantConfig> Lead<B> {
         }
         self.memo_keys.insert(task_id, key);
         let task = self.journal.job.tasks.get(&task_id);
-        // The lookup would find the work that a person rejected. The new work replaces it.
+        // Do not reuse a result if a person has rejected this task's work, because the lookup finds that same
+        // work. The new work replaces it.
         let untouched = task.is_some_and(|task| {
             !task.has_begun() && !task.current_reviews().iter().any(Review::is_by_person)
         });

@@ -29,7 +29,8 @@ impl<B: MutantConfig> Lead<B> {
             return;
         }
         let amount = self.subplan_budgets().fit_task_and_subplans(from, wanted);
-        // A step that already has a reservation was granted earlier.
+        // A step that already has a reservation was granted earlier, so it is not withheld for the next
+        // model.
         let is_kept = !self.journal.job.ledger.has_reservation(step_id)
             && self.model_escalation().withholds_steps(from);
         let room = if is_kept {

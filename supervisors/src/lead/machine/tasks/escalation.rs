@@ -77,8 +77,8 @@ impl ModelEscalation<'_> {
             return None;
         }
         let role = self.roles.get(author_of(job, worker.task_id)?)?;
-        // The job's model list applies to roles that call a model. A program is known to do so only if its role names
-        // models.
+        // The job's model list applies only to roles that call a model. A program is assumed to call one only
+        // if its role names models.
         let has_list =
             (role.is_model() || !role.spec.models.is_empty()) && spec.models_of(Some(&role.spec)).len() > 1;
         let model = default_model(spec, Some(&role.spec), task.level);
@@ -162,7 +162,7 @@ impl ModelEscalation<'_> {
         let to = models.get(place + 1)?;
         // A program that called no model would behave the same with another one.
         let has_asked = last_model_call(task, task.refused_tiers.len()).is_some();
-        // The remaining agents include the one that just failed.
+        // `agents_left` still counts the agent that just failed, so a second one must be left.
         let has_agent = agents_left(job, task_id).is_none_or(|left| left > 1);
         // The next model needs at least one step.
         let has_step = job.ledger.task_left(task_id, Dimension::Steps) != Some(0);

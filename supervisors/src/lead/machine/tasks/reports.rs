@@ -119,7 +119,8 @@ impl<B: MutantConfig> Lead<B> {
             .tasks
             .get(&from.task_id)
             .map_or(0, |task| task.steps.len());
-        // A concurrent model call gets its position only now, so its ID does not derive from it.
+        // A concurrent model call gets its sequence number only when it is recorded, so its ID is not derived
+        // from that number.
         let is_known = step.step_id == StepId::derive(from.task_id, step.seq)
             || self.journal.job.ledger.has_reservation(step.step_id);
         if step.seq as usize != expected || !is_known {

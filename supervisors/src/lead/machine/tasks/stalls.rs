@@ -41,7 +41,7 @@ impl StallHandler<'_> {
         let lost = job.tasks.get(&task_id).map_or(0, TaskState::lost_attempts) + 1;
         // A stalled critic is not restarted, because it would judge the same work in the same way.
         let is_stalled = failure.reason == ReasonCode::Stalled && from.kind == AgentKind::Worker;
-        // The remaining agents include the one that stalled.
+        // `agents_left` still counts the agent that stalled.
         let may_go_on = lost < attempts_max(job)
             && !forbids_retry(job, task_id)
             && agents_left(job, task_id).is_none_or(|left| left > 1)

@@ -108,8 +108,8 @@ impl SubplanBudgets<'_> {
         let (Some(plan), Some((_, node))) = (&self.job.plan, self.job.node_of(from.task_id)) else {
             return BudgetFit::Fits;
         };
-        // While an agent was gone, others may have used the budget reserved for its step. A reserved tool call
-        // continues regardless, because it may already have taken effect.
+        // While an agent was gone, others may have used the budget reserved for its step, so a reserved step
+        // is checked again. A reserved tool call is exempt, because it may already have taken effect.
         if node.within.is_none() || amount.tool_calls > 0 && self.job.ledger.covers(step_id, amount) {
             return BudgetFit::Fits;
         }

@@ -1,9 +1,9 @@
 //! Changes that tasks propose to other tasks' artifacts: the base version of each, and which version a plan node sees.
 //!
-//! A node receives an artifact as its predecessors left it, regardless of later changes, so a restarted agent reads the
-//! same text as the previous one. That version also includes whatever other tasks merged before the predecessors' last
-//! change. A node that follows all the nodes that change the artifact sees the same text, whichever of them finished
-//! first.
+//! A node receives an artifact as its predecessors left it, regardless of later changes, so a restarted agent
+//! reads the same text as the previous one. That version also includes any changes that other tasks merged
+//! before the predecessors' last change. A node that depends on all the nodes that change the artifact sees
+//! the same text, whichever of them finished first.
 //!
 //! The newest version is not used, because a recorded response could then be applied to a different text, and merging
 //! it would undo other tasks' changes.

@@ -257,8 +257,8 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Whether a relay task must wait because its caller is not known to still want the call. The child's next report
-    /// decides.
+    /// Whether a relay task must wait, because the child has not confirmed that its caller still needs the
+    /// call. The child's next report decides.
     pub(crate) fn is_unconfirmed(&self, relay: TaskId) -> bool {
         let job = &self.journal.job;
         let Some((call, parent)) = job.children.call_of(relay).zip(job.parent_of(relay)) else {
@@ -390,7 +390,7 @@ impl<B: MutantConfig> Lead<B> {
             return;
         };
         self.children.links.remove(&task_id);
-        // A new lead queues the task, and the child may end before the task gets a slot.
+        // The task may still be queued: a new lead queues it, and its child may end before it gets a slot.
         self.phases.leave(task_id, TaskPhase::Queued);
         let phase = match stop {
             ChildStop::WaitingForParent => ChildPhase::Paused(relays),

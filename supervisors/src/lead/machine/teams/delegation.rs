@@ -57,7 +57,8 @@ impl<B: MutantConfig> Lead<B> {
             .roles
             .bundle()
             .delegates_of(node.role.as_deref().unwrap_or_default());
-        // Programs rely on the documented default, which is the first role.
+        // Require a model to name the role. Programs may rely on the documented default, which is the first
+        // role.
         if role.is_none() && allowed.len() > 1 && self.runs_model(parent) && !self.roles.is_v1() {
             return Err(format!("missing `role`: choose `{}`", allowed.join("` or `")));
         }
@@ -191,9 +192,10 @@ impl<B: MutantConfig> Lead<B> {
         let task = &job.tasks[&task_id];
         let reason = task.reason.unwrap_or(ReasonCode::Defect);
         let cause = task.detail.as_deref().unwrap_or_default().to_owned();
-        // A supervised member reaches this point only with a write in doubt, which its supervisor must not repeat.
+        // A supervised member reaches this point only with a write in doubt. A restart could repeat that
+        // write, so the failure escalates to the parent.
         let escalates = is_restartable(reason, &cause) && self.supervisor_of(task_id).is_some();
-        // A restart would reset the node's own budget.
+        // A node with its own budget is not restarted, because a restart would reset that budget.
         let may_restart = !node.is_relay()
             && !escalates
             && is_restartable(reason, &cause)
@@ -323,7 +325,8 @@ impl<B: MutantConfig> Lead<B> {
         let spent = below
             .iter()
             .fold(Amount::ZERO, |sum, task_id| sum.plus(job.tasks[task_id].spent));
-        // A child job's step count depends on its crashes, and a fork must see the same text.
+        // Omit a child job's step count. It varies with the child's crashes, and a fork must see the same
+        // text as its parent.
         let steps = match (job.children.of.contains_key(&task_id), self.roles.is_v1()) {
             (false, _) => format!("; steps: {}", task.steps.len()),
             (true, true) => "; steps: in a child job".to_owned(),

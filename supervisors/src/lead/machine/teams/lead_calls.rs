@@ -100,8 +100,8 @@ impl<B: MutantConfig> Lead<B> {
         })
     }
 
-    /// Gives a program's call the outcome that it got before the program was parked, if other calls have overtaken it
-    /// since.
+    /// Gives a program's repeated call the outcome that it got before the program was parked, if the task has
+    /// made other waiting calls since.
     fn adopt_outcome(&mut self, task_id: TaskId, intent: &CallIntent) {
         let job = &self.journal.job;
         let is_current = job

@@ -1,7 +1,8 @@
 //! Tool calls that a child job relays to its parent, and the relay tasks that make them there.
 //!
-//! A relay task has its caller's role and makes all the relayed calls of one run. The policy, approvals, locks and
-//! write deduplication therefore treat it as they would treat the caller.
+//! A relay task has the role of the child's task that made the call (its caller), and makes all the relayed
+//! calls of one run. The policy, approvals, locks and write deduplication therefore treat it as they would
+//! treat the caller.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
 //! OTP-style restarts of the blackboard, and of the subtasks (members) of a role with `supervise`.
 //!
-//! A group restarts in a single frame, which is not possible while one of its members has a write in flight. A fault
-//! that must wait is journaled as a retry, so the next lead knows that the restart is still due.
+//! A group restarts in a single frame, which is not possible while one of its members has a write in flight.
+//! A member's crash or failure that must wait for such a write is journaled as a retry, so the next lead
+//! knows that the restart is still due.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -32,7 +32,7 @@ pub(super) enum ClaimPortion {
 /// Decides when a node claims jobs, and how many.
 #[derive(Debug, Default)]
 pub(super) struct ClaimPacer {
-    /// The nodes that accepted jobs at the last poll.
+    /// The nodes that were accepting jobs at the last poll.
     nodes: BTreeSet<NodeId>,
     due_since: Option<Duration>,
     next_claim: Duration,

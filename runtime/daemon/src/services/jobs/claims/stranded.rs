@@ -1,5 +1,5 @@
-//! Detection of stranded jobs, whose resources no node has. The leader pauses them, which notifies people, but they
-//! stay due.
+//! Detection of stranded jobs, which need resources that no node has. The leader pauses them, which notifies
+//! people, but they stay due.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +15,8 @@ use super::TICK;
 use crate::services::jobs::ownership::HeldJobPolicy;
 use crate::services::jobs::{JobServiceInner, STRANDED, peers, suspects};
 
-/// The number of lease periods for which resources must be missing, so that restarting a node notifies nobody.
+/// The number of lease periods for which resources must be missing before jobs are paused, so that a node's
+/// restart causes no notification.
 const GRACE_LEASES: u32 = 4;
 
 /// The sets of needs that no node meets, each with the time at which its jobs are next paused.

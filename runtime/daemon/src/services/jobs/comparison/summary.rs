@@ -1,5 +1,5 @@
-//! The comparable summary of a job: a list of strings for each subject and part. Summaries are compared without
-//! interpreting the strings, so everything in them is compared, and long texts in full.
+//! The comparable summary of a job: a list of strings for each aspect and part. The comparison does not
+//! interpret the strings, so it covers everything in them, including the whole of long texts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ use crate::services::jobs::truncate_text;
 /// The role name under which planning tasks are listed.
 const PLANNER: &str = "planner";
 
-/// A job's values by subject and part.
+/// A job's values by aspect and part.
 pub(super) type ComparisonSummary = BTreeMap<(ComparisonAspect, Option<String>), Vec<String>>;
 
 /// Folds a job's events into the data that a comparison needs.
@@ -97,7 +97,8 @@ impl ComparisonSummaryBuilder {
         }
     }
 
-    /// Returns the hash of the documents that tasks were given. If agents found them through tools, only the inputs' names are known.
+    /// Returns the hash of the documents that tasks were given. If agents found the documents through tools
+    /// instead, returns the inputs' names.
     fn inputs(&self) -> String {
         let documents = self
             .state

@@ -733,8 +733,8 @@ impl WhyFacts {
         Some(self.with_job_id(&remedy))
     }
 
-    /// Like [`Self::code_remedy`], for a paused job. A provider's failure may have paused other jobs too, so this
-    /// adds the command that makes a daemon resume all of its own.
+    /// Like [`Self::code_remedy`], for a paused job. A provider's failure may have paused other jobs too, so
+    /// for a daemon's job this adds the command that resumes all of them.
     fn fault_remedy(&self) -> Option<String> {
         let remedy = self.code_remedy()?;
         let provider = self

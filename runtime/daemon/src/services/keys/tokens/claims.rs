@@ -49,7 +49,8 @@ pub(super) fn check_audience(claims: &Value, config: &OidcConfig) -> Result<(), 
     Err(TokenRejectionKind::Audience.with_detail(describe(claims, name)))
 }
 
-/// Whether a token lacks a claim that the provider's `userinfo` may have. Entra's has no groups.
+/// Whether a token lacks a role or tenant claim that `userinfo` may supply. A claim omitted for having too
+/// many values does not count, because Entra's `userinfo` has no groups.
 pub(super) fn needs_userinfo(claims: &Value, config: &OidcConfig) -> bool {
     let mut needed = [&config.role_claim].into_iter().chain(&config.tenant_claim);
     needed.any(|name| find(claims, name).is_none_or(Value::is_null) && !has_overage(claims, name))

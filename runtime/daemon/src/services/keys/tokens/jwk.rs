@@ -108,12 +108,11 @@ fn decode_base64(text: &Value) -> Option<Vec<u8>> {
     bytes.filter(|bytes| !bytes.is_empty())
 }
 
-/// Returns a big-endian number without leading zeros.
 fn strip_leading_zeros(number: &[u8]) -> &[u8] {
     &number[number.iter().take_while(|byte| **byte == 0).count()..]
 }
 
-/// Returns a big-endian number in exactly this many bytes, if it fits.
+/// Left-pads a big-endian number to `bytes` bytes. Returns `None` if it does not fit.
 fn padded(number: &[u8], bytes: usize) -> Option<Vec<u8>> {
     let digits = strip_leading_zeros(number);
     let mut padded = vec![0; bytes.checked_sub(digits.len())?];

@@ -31,7 +31,6 @@ pub(super) struct KeySet {
 }
 
 impl KeySet {
-    /// Applies the result of a fetch.
     pub(super) fn apply_fetch(&mut self, answer: Result<Vec<PublicKey>, String>, now: Duration) {
         self.attempted_at = Some(now);
         match answer {

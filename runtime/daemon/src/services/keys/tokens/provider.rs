@@ -16,7 +16,7 @@ use tracing::warn;
 use super::jwk::public_keys;
 use super::key_set::{FETCH_INTERVAL_MIN, KeySet};
 
-/// The time for which a request waits for new keys. A working provider responds within it.
+/// Maximum time that a request waits for new keys. A working provider responds sooner.
 const FETCH_WAIT: Duration = Duration::from_secs(6);
 
 /// A handle to an identity provider's keys. Dropping it stops the fetches.

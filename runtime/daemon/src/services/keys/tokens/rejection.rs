@@ -1,4 +1,4 @@
-//! The reasons for which a token is rejected.
+//! The reasons for rejecting a token.
 
 use std::fmt;
 
@@ -56,7 +56,6 @@ impl TokenRejectionKind {
         }
     }
 
-    /// Returns a rejection of this kind with a detail.
     pub(super) const fn with_detail(self, detail: String) -> TokenRejection {
         TokenRejection {
             kind: self,

@@ -89,8 +89,8 @@ impl ReflectionService {
         Ok(())
     }
 
-    /// Whether the hourly limit allows a job for a run. Half of the limit is reserved for other callers, and a further
-    /// quarter for failures.
+    /// Whether the hourly limit allows a reflection job for a run. Failed runs may use up to half of the
+    /// limit, and successful runs up to a quarter; the rest is reserved for other callers.
     fn has_capacity(&self, tenant: &TenantId, has_failed: bool) -> bool {
         let now = self.clock.now().0;
         let state = self.state();

@@ -48,8 +48,8 @@ pub(super) fn split_replacement(answer: &str) -> (Option<usize>, &str) {
     split.unwrap_or((None, answer))
 }
 
-/// Parses the lesson in a model's answer: its first line, with the code block or lines that this introduces. Returns
-/// `None` if the answer is `none`.
+/// Parses the lesson in a model's answer: the first line, plus any code block or paragraph that the line
+/// introduces. Returns `None` if the answer is `none` or has no lesson.
 pub(super) fn parse_lesson(answer: &str) -> Option<(Polarity, String)> {
     let (first, rest) = answer.trim().split_once('\n').unwrap_or((answer.trim(), ""));
     let line = first.trim().trim_start_matches("- ");

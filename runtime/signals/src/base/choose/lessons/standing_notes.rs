@@ -17,16 +17,19 @@ use crate::facts::fact::ScopeId;
 /// Minimum recent evidence to suspect a note: the decayed weight of three runs.
 const RECENT_RUNS_MIN: f64 = 2.4;
 
-/// A note is suspect if its recent success rate is below this, or more than `SUSPICIOUS_MARGIN` below that of its kind.
+/// A note is suspect if its recent success rate is below this, or more than `SUSPICIOUS_MARGIN` below the
+/// rate for its kind of task.
 const SUCCESS_MIN: f64 = 0.1;
 const SUSPICIOUS_MARGIN: f64 = 0.4;
 
-/// The divisor of the audit share for standing notes, since withholding one changes the cached prompt.
+/// Standing notes are withheld for audits this many times less often than other signals, since withholding
+/// one changes the cached prompt.
 const NOTES_PER_AUDIT: f64 = 12.0;
 
 impl LessonSelector<'_> {
-    /// Selects and returns the standing notes that fit. A job's notes are cached, so they have a separate capacity. An
-    /// external agent's limit covers its whole prompt, so its notes share the capacity with other lessons.
+    /// Selects and returns the standing notes that fit. In a job, notes are part of the cached prompt and
+    /// have a separate capacity. An external agent's limit covers its whole prompt, so its notes share the
+    /// capacity with other lessons.
     pub(super) fn select_standing_notes(
         &mut self,
         shares_room: bool,
@@ -69,8 +72,8 @@ impl LessonSelector<'_> {
             rest.slots += self.capacity.slots;
         }
         self.capacity = rest;
-        // This order is stable. A small model follows the last notes best, and the earliest mistakes are the most
-        // common.
+        // Newest first, which is a stable order. A small model follows the last notes best, and the earliest
+        // mistakes are the most common.
         notes.sort_by_key(|note| {
             let lesson = &self.choice.signals[note.index];
             Reverse((lesson.created, lesson.id))

@@ -1,5 +1,5 @@
-//! Retention of audit entries. Removing the oldest ones moves the anchors of their chains, and records any violations
-//! that the removal would erase.
+//! Retention of audit entries. Removing the oldest entries advances the start of their chains, and records
+//! any integrity violations among them, so that the removal hides none.
 //!
 //! All functions run within the caller's write transaction.
 
@@ -20,8 +20,8 @@ pub(super) fn cap(conn: &Connection, tenant: Option<&str>, entries_max: u32) -> 
     Ok(())
 }
 
-/// Removes the entries that precede the first one at or after `before`, and older findings. Returns the number of
-/// entries removed.
+/// Removes the entries that precede the first one dated `before` or later, and the violations recorded before
+/// that time. Returns the number of entries removed.
 pub(super) fn expire(conn: &Connection, before: Timestamp) -> rusqlite::Result<usize> {
     let condition =
         "number < coalesce((SELECT number FROM audit WHERE at >= ?1 ORDER BY number LIMIT 1), ?2)";

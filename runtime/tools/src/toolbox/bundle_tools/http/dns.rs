@@ -83,8 +83,8 @@ impl Resolve for FilteringResolver {
 /// The placeholder host name for the proxy, used if a request's host is an IP address.
 const PROXY_PLACEHOLDER: &str = "proxy.invalid";
 
-/// Returns a proxy whose host name is replaced with that of each request. The resolver therefore still checks the
-/// request's host, and then returns the proxy's address.
+/// Returns a proxy whose host name is replaced with the host name of each request. The client then looks up
+/// that name in `FilteringResolver`, which checks it and returns the proxy's real address.
 pub(super) fn checked_proxy(proxy: Url, rules: NetworkRules) -> Proxy {
     Proxy::custom(move |url| {
         let mut renamed = proxy.clone();
