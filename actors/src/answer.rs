@@ -57,7 +57,7 @@ pub fn parse_answer(text: &str, contract: &Contract) -> Result<Value, Vec<Violat
 /// Returns a violation if the text lists several different answers, of which [`parse_answer`] would silently use the
 /// last.
 pub(crate) fn list_violation(text: &str, contract: &Contract) -> Option<Violation> {
-    let (found, listed) = objects::search(&text[..text.floor_char_boundary(ANSWER_BYTES_MAX)]);
+    let (found, listed) = objects::scan_objects(&text[..text.floor_char_boundary(ANSWER_BYTES_MAX)]);
     if listed < 2 {
         return None;
     }
@@ -83,7 +83,7 @@ fn violation(reason: ReasonCode, detail: String) -> Violation {
 
 /// Returns the lessons in the answer's last object as proposals. Malformed lessons are skipped, because lessons are
 /// optional and must not cause good work to be rejected.
-pub fn lessons(text: &str) -> Vec<Proposal> {
+pub fn parse_lessons(text: &str) -> Vec<Proposal> {
     let value = Some(text)
         .filter(|text| text.len() <= ANSWER_BYTES_MAX)
         .and_then(|text| objects(text).values.pop());

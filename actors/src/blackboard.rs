@@ -205,7 +205,7 @@ impl Actor for Blackboard {
                 // from the journal.
                 BlackboardMessage::Record { version } => {
                     if board.record(&version)? {
-                        metrics::artifact_version();
+                        metrics::record_artifact_version();
                     }
                 }
             }

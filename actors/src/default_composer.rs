@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use anthill_contracts::digest::Blob;
-use anthill_contracts::job::artifact::{Violation, body_of};
+use anthill_contracts::job::artifact::{Violation, encode_body};
 use anthill_contracts::job::bundle::{RoleInput, RoleRunner, TEXT};
 use anthill_contracts::job::listed_inputs;
 use anthill_contracts::job::plan::MapItem;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::native::{
-    AnswerError, Composer, Composition, NativeError, PromptMaterial, PromptPiece, Ranking, TaskView,
+    AnswerError, Composer, Composition, NativeError, PieceRanking, PromptMaterial, PromptPiece, TaskView,
     ValidatedAnswer,
 };
 use anthill_contracts::ports::sources::InputSources;
@@ -17,13 +17,13 @@ use serde_json::{Map, Value, json};
 
 /// The material kind of a table row, and the row's key in the material's data. A row is not stored as a
 /// `PromptPiece`, because pieces may be omitted from a prompt.
-pub(crate) const ROW: &str = "row";
+pub(crate) const ROW_KEY: &str = "row";
 
 /// The key in the material's `words` that holds the name of its document or chunk.
-pub(crate) const DOCUMENT: &str = "#document";
+pub(crate) const DOCUMENT_KEY: &str = "#document";
 
 /// The key under which a role that proposes changes receives the artifact to change.
-pub(crate) const TARGET: &str = "target";
+pub(crate) const TARGET_KEY: &str = "target";
 
 /// The composer for a role that names none.
 #[derive(Debug, Clone)]
@@ -49,10 +49,10 @@ impl Composer for DefaultComposer {
     ) -> Result<Box<dyn Composition>, NativeError> {
         let mut material = match (self.input, &task.item) {
             (_, Some(item)) if task.spec.rows.is_some() => {
-                let mut material = material(ROW, "");
+                let mut material = material(ROW_KEY, "");
                 material
                     .data
-                    .insert(ROW.to_owned(), item.value.clone().unwrap_or_default());
+                    .insert(ROW_KEY.to_owned(), item.value.clone().unwrap_or_default());
                 material
             }
             (RoleInput::Item, Some(item)) => match &item.document {
@@ -61,8 +61,8 @@ impl Composer for DefaultComposer {
                         .into_iter()
                         .map(passage_piece)
                         .collect(),
-                    ranking: Ranking::ByQuestion,
-                    words: Map::from_iter([(DOCUMENT.to_owned(), json!(item.label))]),
+                    ranking: PieceRanking::ByQuestion,
+                    words: Map::from_iter([(DOCUMENT_KEY.to_owned(), json!(item.label))]),
                     ..material("document", "passages")
                 },
                 None => PromptMaterial {
@@ -77,7 +77,9 @@ impl Composer for DefaultComposer {
             _ => material("goal", ""),
         };
         if let Some(target) = &task.target {
-            material.data.insert(TARGET.to_owned(), output_piece(target).data);
+            material
+                .data
+                .insert(TARGET_KEY.to_owned(), output_piece(target).data);
         }
         Ok(Box::new(DefaultComposition {
             material,
@@ -103,7 +105,7 @@ impl Composition for DefaultComposition {
 
     fn compose(&self, answer: ValidatedAnswer<'_>, _: &dyn InputSources) -> Result<Vec<u8>, AnswerError> {
         let Value::String(text) = &answer.value else {
-            return Ok(body_of(&answer.value));
+            return Ok(encode_body(&answer.value));
         };
         let text = text.trim();
         if self.requires_text && text.is_empty() {
@@ -167,8 +169,8 @@ fn output_piece(output: &Blob) -> PromptPiece {
 }
 
 /// Returns the registered composer that a role names, or the default composer if it names none.
-pub(crate) fn composer_of(
-    natives: &anthill_contracts::ports::native::Natives,
+pub(crate) fn composer_for_role(
+    natives: &anthill_contracts::ports::native::NativeRegistry,
     role: &anthill_contracts::job::bundle::RoleSpec,
 ) -> Option<Arc<dyn Composer>> {
     match &role.compose {

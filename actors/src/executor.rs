@@ -154,7 +154,7 @@ impl ExecutorHandle {
             _ => "failed",
         };
         if step == WriteStep::Send {
-            metrics::tool_call(label, word, clock.mono().saturating_sub(started));
+            metrics::record_tool_call(label, word, clock.mono().saturating_sub(started));
         }
         outcome
     }
@@ -257,9 +257,9 @@ impl ExecutorState {
             let judged = guards.map(|service| service.judge(&context, &call));
             let (ruling, watch) = judged.unwrap_or((GuardDecision::Run, None));
             if matches!(ruling, GuardDecision::Blocked { .. }) {
-                metrics::refused_action(&context.setting.tenant, "guard");
+                metrics::record_refused_action(&context.setting.tenant, "guard");
             }
-            let key = result_cache::key(&context, &mut call);
+            let key = result_cache::cache_key(&context, &mut call);
             let running = async move {
                 // A call that waits for the result of an identical call does not occupy a slot.
                 let tenant = context.setting.tenant.clone();
@@ -328,7 +328,7 @@ async fn with_metrics(
         output if output.is_unknown => "unknown",
         _ => "failed",
     };
-    metrics::tool_call(tool, outcome, clock.mono().saturating_sub(started));
+    metrics::record_tool_call(tool, outcome, clock.mono().saturating_sub(started));
     output
 }
 

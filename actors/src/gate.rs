@@ -385,9 +385,9 @@ impl Gate {
         Some(GateStatus {
             hold: parts.holds.blocking_hold(job).map(|hold| Hold::clone(&hold)),
             is_blocked_by_budget: parts.budgets.would_pause_again(job),
-            waits: parts.slots.waits_of(&job.tenant, job.job_id),
+            waits: parts.slots.job_waits(&job.tenant, job.job_id),
             requests: parts.in_flight.requests(job.job_id),
-            workers: parts.workers.waits_of(job.job_id),
+            workers: parts.workers.job_waits(job.job_id),
         })
     }
 

@@ -121,7 +121,7 @@ enum InboxRequestKind {
 
 impl TaskInboxState {
     /// Whether the innermost open exclusive step, if any, allows this request to be handled.
-    fn admits(&self, kind: &InboxRequestKind, path: &str) -> bool {
+    fn may_handle(&self, kind: &InboxRequestKind, path: &str) -> bool {
         match (kind, self.exclusive.last()) {
             (InboxRequestKind::Done(id), Some(open)) => id == open || self.inner_reads.contains(id),
             (InboxRequestKind::Ask | InboxRequestKind::Other, Some(open)) => is_within(path, open),
@@ -130,10 +130,10 @@ impl TaskInboxState {
     }
 
     /// Returns the index of the first ready request if it is a model call. Progress messages are skipped.
-    fn next_ask(&self) -> Option<usize> {
+    fn next_ask_index(&self) -> Option<usize> {
         let is_ready = |request: &InboxRequest| {
             request.kind != InboxRequestKind::Progress
-                && self.admits(&request.kind, &request.path)
+                && self.may_handle(&request.kind, &request.path)
                 && self.ready_at(request).is_zero()
         };
         let place = self.queue.iter().position(is_ready)?;
@@ -192,7 +192,7 @@ impl TaskInbox {
     }
 
     /// Ends the lease immediately if the worker has not received its task.
-    pub fn withdraw(&self) {
+    pub fn close_if_unstarted(&self) {
         let mut state = self.lock();
         if !state.has_started && state.close_reason.is_none() {
             state.loss = Some(WorkerLoss::Unstarted);
@@ -259,8 +259,9 @@ impl TaskInbox {
             .map(ProgramMessage::path)
             .unwrap_or_default()
             .to_owned();
-        let unblocks =
-            !state.exclusive.is_empty() && kind != InboxRequestKind::Progress && state.admits(&kind, &path);
+        let unblocks = !state.exclusive.is_empty()
+            && kind != InboxRequestKind::Progress
+            && state.may_handle(&kind, &path);
         let bytes: usize = state
             .queue
             .iter()
@@ -288,7 +289,7 @@ impl TaskInbox {
             postponed: None,
         });
         self.arrived.notify_one();
-        self.announce_ask(&state);
+        self.notify_queued_ask(&state);
         Ok(slot)
     }
 
@@ -303,26 +304,26 @@ impl TaskInbox {
         Box::pin(async move { extract_reply(slot?.wait().await.clone()?.as_deref()) })
     }
 
-    /// Sets the callback that notifies the agent when [`Self::next_ask`] has a model call for it.
+    /// Sets the callback that notifies the agent when [`Self::next_ask_index`] has a model call for it.
     pub(crate) fn on_ask(&self, tell: Box<dyn Fn() + Send + Sync>) {
         // The callback is set only once, because an inbox has one agent.
         let _ = self.on_ask.set(tell);
     }
 
-    fn announce_ask(&self, state: &TaskInboxState) {
+    fn notify_queued_ask(&self, state: &TaskInboxState) {
         if let Some(tell) = self.on_ask.get()
             && !state.detached.is_empty()
-            && state.next_ask().is_some()
+            && state.next_ask_index().is_some()
         {
             tell();
         }
     }
 
     /// Returns the queued calls of `tool` that no open exclusive step blocks.
-    pub(crate) fn calls_of(&self, tool: &str) -> Vec<ToolCallRequest> {
+    pub(crate) fn queued_tool_calls(&self, tool: &str) -> Vec<ToolCallRequest> {
         let state = self.lock();
         let admitted = state.queue.iter().filter(|request| {
-            request.kind == InboxRequestKind::Other && state.admits(&request.kind, &request.path)
+            request.kind == InboxRequestKind::Other && state.may_handle(&request.kind, &request.path)
         });
         admitted
             .filter_map(|request| match serde_json::from_slice(&request.line) {
@@ -350,7 +351,7 @@ impl TaskInbox {
         let mut state = self.lock();
         let InboxRequest { slot, deltas, .. } = state.current.take()?;
         state.detached.push(Arc::clone(&slot));
-        self.announce_ask(&state);
+        self.notify_queued_ask(&state);
         Some(DetachedModelCall { slot, deltas })
     }
 
@@ -366,7 +367,7 @@ impl TaskInbox {
     /// Makes the next request the current one, if it is a model call.
     pub(crate) fn next_ask(&self) -> Option<Vec<u8>> {
         let mut state = self.lock_unexpired();
-        let place = state.next_ask()?;
+        let place = state.next_ask_index()?;
         let request = state.queue.remove(place)?;
         Some(state.current.insert(request).line.clone())
     }
@@ -456,7 +457,7 @@ impl TaskInbox {
         let mut state = self.lock();
         let current = state.current.take();
         state.answered += u64::from(current.is_some() && line.is_some());
-        self.announce_ask(&state);
+        self.notify_queued_ask(&state);
         let Some(request) = current else { return };
         if let InboxRequestKind::Done(id) = &request.kind {
             state.exclusive.pop_if(|open| open == id);
@@ -485,7 +486,7 @@ impl TaskInbox {
                     .queue
                     .iter()
                     .enumerate()
-                    .filter(|(_, request)| state.admits(&request.kind, &request.path));
+                    .filter(|(_, request)| state.may_handle(&request.kind, &request.path));
                 // Handle other requests before model calls, so that any further model calls that they trigger
                 // can run concurrently.
                 let first = admitted

@@ -11,12 +11,12 @@ use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::plan::{MapItem, PlanNode};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::wait::{DELEGATE, EXPAND, LEAD_TOOLS};
-use anthill_contracts::ports::native::Natives;
+use anthill_contracts::ports::native::NativeRegistry;
 use anthill_contracts::ports::sources::DocumentListing;
 use anthill_contracts::ports::tool::EffectClass;
 use serde_json::{Value, json};
 
-use crate::default_composer::composer_of;
+use crate::default_composer::composer_for_role;
 
 /// Incremented when the same inputs produce different work for a reason that the key does not cover.
 const MEMO_VERSION: u32 = 2;
@@ -43,7 +43,7 @@ pub fn memo_key(
     spec: &JobSpec,
     node: &PlanNode,
     roles: &Roles,
-    natives: &Natives,
+    natives: &NativeRegistry,
     input: MemoInput<'_>,
 ) -> Option<Digest> {
     let role = roles.get(node.role.as_ref()?)?;
@@ -74,7 +74,7 @@ pub fn memo_key(
     }
     let own_tools = bundle_tool_addresses(roles, role)?;
     let opinion = reviewer_key(spec, node, roles, role);
-    let wishes = composer_of(natives, &role.spec).map(|composer| composer.wishes(spec));
+    let wishes = composer_for_role(natives, &role.spec).map(|composer| composer.wishes(spec));
     let mut parts = json!({
         "version": MEMO_VERSION,
         "kind": node.kind,
@@ -117,7 +117,7 @@ pub fn memo_key(
 ///
 /// Returns `None` if rows coordinate with each other, or if an unversioned worker, whose code may have
 /// changed, runs them. The latter is allowed if the table has a `key`, which requests one run per row.
-pub fn row_context(
+pub fn row_context_digest(
     spec: &JobSpec,
     node: &PlanNode,
     roles: &Roles,

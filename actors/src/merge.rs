@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::job::artifact::{ArtifactVersion, body_of};
+use anthill_contracts::job::artifact::{ArtifactVersion, encode_body};
 use anthill_contracts::job::bundle::TEXT;
 use anthill_contracts::ports::tool::canonical_json;
 use serde_json::{Map, Value};
@@ -79,7 +79,7 @@ pub(crate) fn merge(
                     "to a list or text, and to a number that may count its entries".to_owned(),
                 );
             }
-            merge_values(Some(&base), [Some(&newest), Some(&proposed)], "").map(|value| body_of(&value))
+            merge_values(Some(&base), [Some(&newest), Some(&proposed)], "").map(|value| encode_body(&value))
         }
         _ => {
             let [base, newest, proposed] = [base, newest, proposed].map(String::from_utf8_lossy);

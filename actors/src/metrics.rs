@@ -150,7 +150,7 @@ fn init_series() {
         adjust_queue_length(of, 0.0);
         drop(histogram!(TURN_WAIT_SECONDS, "of" => of));
     }
-    holds(0);
+    record_holds(0);
 }
 
 /// Initializes a tenant's counters to zero.
@@ -169,22 +169,22 @@ pub fn init_tool(tool: &Arc<str>) {
 }
 
 /// Counts an action denied by policy. `by` is `allow_list`, `guard` or `quota`.
-pub fn refused_action(tenant: &TenantId, by: &'static str) {
+pub fn record_refused_action(tenant: &TenantId, by: &'static str) {
     let tenant = labels::TENANTS.of(tenant.as_str());
     counter!(REFUSED_ACTIONS_TOTAL, "tenant" => tenant, "by" => by).increment(1);
 }
 
 /// Records a tool call's outcome and duration.
-pub(crate) fn tool_call(tool: Arc<str>, outcome: &'static str, time: Duration) {
+pub(crate) fn record_tool_call(tool: Arc<str>, outcome: &'static str, time: Duration) {
     counter!(TOOL_CALLS_TOTAL, "tool" => Arc::clone(&tool), "outcome" => outcome).increment(1);
     histogram!(TOOL_CALL_SECONDS, "tool" => tool).record(time);
 }
 
-pub(crate) fn tool_cache(outcome: &'static str) {
+pub(crate) fn record_cache_lookup(outcome: &'static str) {
     counter!(TOOL_CACHE_LOOKUPS_TOTAL, "outcome" => outcome).increment(1);
 }
 
-pub(crate) fn agent(kind: &'static str, outcome: &'static str) {
+pub(crate) fn record_finished_agent(kind: &'static str, outcome: &'static str) {
     counter!(AGENTS_TOTAL, "kind" => kind, "outcome" => outcome).increment(1);
 }
 
@@ -193,31 +193,31 @@ pub(crate) fn adjust_queue_length(of: &'static str, change: f64) {
     gauge!(AWAITED_TURNS, "of" => of).increment(change);
 }
 
-pub(crate) fn longest_wait(of: &'static str, wait: Duration) {
+pub(crate) fn record_longest_wait(of: &'static str, wait: Duration) {
     gauge!(LONGEST_WAIT_SECONDS, "of" => of).set(wait);
 }
 
-pub(crate) fn slot_wait(of: &'static str, after: Duration) {
+pub(crate) fn record_slot_wait(of: &'static str, after: Duration) {
     histogram!(TURN_WAIT_SECONDS, "of" => of).record(after.as_secs_f64());
 }
 
-pub(crate) fn artifact_version() {
+pub(crate) fn record_artifact_version() {
     counter!(ARTIFACT_VERSIONS_TOTAL).increment(1);
 }
 
-pub(crate) fn review(verdict: &'static str) {
+pub(crate) fn record_review(verdict: &'static str) {
     counter!(REVIEWS_TOTAL, "verdict" => verdict).increment(1);
 }
 
-pub(crate) fn holds(count: usize) {
+pub(crate) fn record_holds(count: usize) {
     gauge!(HOLDS).set(count as f64);
 }
 
 /// Records the highest active degradation level. `of` is `all` or `tenant`.
-pub(crate) fn degraded(of: &'static str, level: DegradationLevel) {
+pub(crate) fn record_degradation(of: &'static str, level: DegradationLevel) {
     gauge!(DEGRADED_LEVELS, "of" => of).set(u8::from(level));
 }
 
-pub(crate) fn call_killed() {
+pub(crate) fn record_killed_call() {
     counter!(CUT_OFF_CALLS_TOTAL).increment(1);
 }

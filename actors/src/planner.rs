@@ -125,8 +125,8 @@ pub fn plan_order(spec: &JobSpec, roles: &Arc<Roles>, context: PlanContext<'_>) 
     });
     let data = json!({ "kind": "plan", "example": example });
     let material = PromptMaterial {
-        words: fields(words),
-        data: fields(data),
+        words: into_object(words),
+        data: into_object(data),
         ..PromptMaterial::default()
     };
     WorkOrder::new(spec, roles, roles.planner(), material)
@@ -228,7 +228,7 @@ fn role_names(roles: &Roles, fits: impl Fn(&anthill_contracts::job::bundle::Role
     names.collect::<Vec<_>>().join(" and ")
 }
 
-fn fields(value: Value) -> Map<String, Value> {
+fn into_object(value: Value) -> Map<String, Value> {
     match value {
         Value::Object(fields) => fields,
         _ => Map::new(),
@@ -237,16 +237,16 @@ fn fields(value: Value) -> Map<String, Value> {
 
 /// Formats a plan as a person would write it, omitting null, false and empty values.
 fn example_text(plan: Value) -> String {
-    serde_json::to_string_pretty(&pruned(plan)).expect("a JSON value is always JSON text")
+    serde_json::to_string_pretty(&prune_empty(plan)).expect("a JSON value is always JSON text")
 }
 
-fn pruned(value: Value) -> Value {
+fn prune_empty(value: Value) -> Value {
     match value {
         Value::Object(fields) => {
-            let fields = fields.into_iter().map(|(key, field)| (key, pruned(field)));
+            let fields = fields.into_iter().map(|(key, field)| (key, prune_empty(field)));
             Value::Object(fields.filter(|(_, field)| !is_omittable(field)).collect())
         }
-        Value::Array(items) => Value::Array(items.into_iter().map(pruned).collect()),
+        Value::Array(items) => Value::Array(items.into_iter().map(prune_empty).collect()),
         scalar => scalar,
     }
 }

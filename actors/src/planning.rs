@@ -47,7 +47,7 @@ impl Behavior for PlannerTask {
                 plan: self.plan.as_ref(),
             };
             let order = plan_order(&self.spec, &ports.roles, context);
-            let prompts = order.with_signals(self.receipt.as_ref()).prompts()?;
+            let prompts = order.with_signals(self.receipt.as_ref()).into_prompts()?;
             let replay = replay(self, ports, &self.past, prompts).await?;
             Ok(PreparedWork::CallModel { replay })
         })

@@ -189,7 +189,7 @@ impl ProgramLoop {
             }
         };
         let is_known = matches!(&action, StepAction::CallTool(_, id) if self.writes.contains_key(id) || self.open_calls.contains(id));
-        if !is_known && let Some(mismatch) = self.mismatch(program_request) {
+        if !is_known && let Some(mismatch) = self.find_mismatch(program_request) {
             self.has_mismatched |= mismatch.write.is_none();
             return ReplayDecision::Mismatch(mismatch);
         }
@@ -203,7 +203,7 @@ impl ProgramLoop {
     fn replay(&mut self, request: Digest) -> Option<RuntimeMessage> {
         let known = self.mark_replayed(self.next_recorded(request)?)?;
         if let Some(call) = &known.call {
-            self.skip_within(call.id);
+            self.skip_nested_steps(call.id);
         }
         Some(known.answer)
     }
@@ -225,13 +225,13 @@ impl ProgramLoop {
         Some(known)
     }
 
-    fn skip_within(&mut self, id: ToolCallId) {
-        for seq in self.steps_within(id) {
+    fn skip_nested_steps(&mut self, id: ToolCallId) {
+        for seq in self.nested_steps(id) {
             self.mark_replayed(seq);
         }
     }
 
-    fn steps_within(&self, id: ToolCallId) -> Vec<u32> {
+    fn nested_steps(&self, id: ToolCallId) -> Vec<u32> {
         let id = id.to_string();
         let is_inner = |known: &&ReplayEntry| {
             let path = known.call.as_ref().map(|call| &call.label);
@@ -248,7 +248,7 @@ impl ProgramLoop {
     /// Skips the requests that a still-running program has already had answered, and returns their answers.
     /// These are the calls with the digests in `calls`, all steps inside them, and the first `replies` other
     /// model replies. If any of them is not recorded, changes nothing and returns `None`.
-    pub fn resume(&mut self, replies: usize, calls: &[Digest]) -> Option<Vec<RuntimeMessage>> {
+    pub fn skip_answered(&mut self, replies: usize, calls: &[Digest]) -> Option<Vec<RuntimeMessage>> {
         let mut counts = BTreeMap::<Digest, usize>::new();
         let mut seen = Vec::new();
         for request in calls {
@@ -264,7 +264,7 @@ impl ProgramLoop {
         let ids = seen
             .iter()
             .filter_map(|seq| Some(self.unreplayed.get(seq)?.call.as_ref()?.id));
-        let inner: BTreeSet<u32> = ids.flat_map(|id| self.steps_within(id)).collect();
+        let inner: BTreeSet<u32> = ids.flat_map(|id| self.nested_steps(id)).collect();
         let mut of_models = self
             .unreplayed
             .values()
@@ -287,7 +287,7 @@ impl ProgramLoop {
     /// unlabelled call depends on its position.
     fn call_id(&self, call: &ToolCall, request: Digest) -> ToolCallId {
         if call.call.is_empty() {
-            return ToolCallId::derive(self.next_id(), &call.tool, &canonical_json(&call.args));
+            return ToolCallId::derive(self.next_step_id(), &call.tool, &canonical_json(&call.args));
         }
         let round = StepId::derive(self.task_id, self.first_seq);
         let mut ids = (0..=self.requested.len())
@@ -321,7 +321,7 @@ impl ProgramLoop {
 
     /// Returns how an unrecorded request diverges from the journal. Mismatches that involve no pending write
     /// are harmless, and only the first of them is reported.
-    fn mismatch(&self, request: &ProgramRequest) -> Option<Mismatch> {
+    fn find_mismatch(&self, request: &ProgramRequest) -> Option<Mismatch> {
         let (call, writes) = match request {
             ProgramRequest::Model(_) => (None, false),
             ProgramRequest::Tool { call, writes } => (Some(call), *writes),
@@ -381,7 +381,7 @@ impl ProgramLoop {
     }
 
     /// Returns the recorded requests that have not been replayed.
-    pub fn recorded_requests(&self) -> BTreeSet<Digest> {
+    pub fn unreplayed_requests(&self) -> BTreeSet<Digest> {
         self.unreplayed.values().map(|known| known.request).collect()
     }
 
@@ -398,7 +398,7 @@ impl ProgramLoop {
     /// Starts a step and returns its ID. The sequence number is assigned when it ends.
     pub fn start_step(&mut self, action: StepAction) -> StepId {
         let step_id = if self.steps.is_empty() {
-            self.next_id()
+            self.next_step_id()
         } else {
             self.concurrent.1 += 1;
             StepId::beside(self.task_id, self.concurrent.0, self.concurrent.1)
@@ -421,7 +421,7 @@ impl ProgramLoop {
     pub fn finish_step(&mut self, step_id: StepId) -> Option<(u32, StepAction)> {
         let action = self.steps.remove(&step_id)?;
         if let StepAction::CallTool(_, id) = &action {
-            self.skip_within(*id);
+            self.skip_nested_steps(*id);
         }
         let seq = self.next_seq;
         self.next_seq += 1;
@@ -448,7 +448,7 @@ impl ProgramLoop {
 
     /// Returns the ID of the next step. An artifact posted before that step derives its idempotency key from
     /// this ID.
-    pub fn next_id(&self) -> StepId {
+    pub fn next_step_id(&self) -> StepId {
         StepId::derive(self.task_id, self.next_seq)
     }
 }

@@ -27,7 +27,7 @@ use anthill_contracts::knowledge::signal::{Exposure, Polarity, Receipt, Selectio
 use anthill_contracts::ports::model::{ModelRequest, ModelSettings, Models, ToolChoice};
 use anthill_contracts::ports::native::PromptMaterial;
 use anthill_contracts::ports::tool::{EffectClass, ToolSpec};
-use anthill_text::line::shortened;
+use anthill_text::line::shorten;
 use serde_json::{Map, Value, json};
 
 use crate::step_loop::{ConversationTurn, RequestBuilder};
@@ -216,7 +216,7 @@ impl WorkOrder {
         let omitted = effects.len().saturating_sub(EFFECTS_MAX);
         let lines = effects[omitted..].iter().map(|effect| {
             let [args, result] =
-                [&effect.args.to_string(), &effect.result].map(|text| shortened(text, CHARS_MAX));
+                [&effect.args.to_string(), &effect.result].map(|text| shorten(text, CHARS_MAX));
             format!("{} {args} returned: {result}", effect.name)
         });
         let more = (omitted > 0).then(|| format!("({omitted} earlier calls are not listed)"));
@@ -312,7 +312,7 @@ impl WorkOrder {
 
     /// Limits the prompts to the model's context window.
     #[must_use]
-    pub fn within_window(mut self, models: &dyn Models) -> Self {
+    pub fn with_window_limit(mut self, models: &dyn Models) -> Self {
         if !self.roles.is_v1() {
             self.window_tokens = prompt_tokens_max(models, &self.model, self.answer_tokens_max);
         }
@@ -322,7 +322,7 @@ impl WorkOrder {
     /// Reduces the prompt size and the tools according to a degradation level. Only workers are degraded, because a
     /// verdict on part of the work would be worthless.
     #[must_use]
-    pub fn degraded(mut self, level: DegradationLevel) -> Self {
+    pub fn with_degradation(mut self, level: DegradationLevel) -> Self {
         if level >= DegradationLevel::ShortPrompts {
             self.context_tokens_max /= 2;
             self.window_tokens = self
@@ -363,7 +363,7 @@ impl WorkOrder {
     }
 
     /// Creates the request builder for this order. Fails if the role's templates cannot be rendered.
-    pub fn prompts(self) -> Result<Prompts, AgentFailure> {
+    pub fn into_prompts(self) -> Result<Prompts, AgentFailure> {
         Prompts::new(self)
     }
 }

@@ -32,15 +32,17 @@ use futures::future::BoxFuture;
 use proposal::ProposalMerge;
 
 use crate::agent::{AgentEvent, MergedProposal};
-use crate::default_composer::composer_of;
+use crate::default_composer::composer_for_role;
 use crate::prompts::{WorkOrder, v1};
 use crate::step_agent::{
     AgentAnswer, AgentHistory, AgentPorts, Behavior, ComposeResult, PreparedWork, replay,
 };
 use crate::step_loop::RequestBuilder as _;
 use crate::worker::program::{input_json, task_description};
-use crate::worker::{StoredCoverage, TaskInputs, load_task_view, missing_component, with_sources_blocking};
-use crate::workspace::Merge;
+use crate::worker::{
+    StoredCoverage, TaskInputs, load_task_view, missing_component_failure, with_sources_blocking,
+};
+use crate::workspace::WorkspaceMerge;
 use crate::{answer, metrics};
 
 mod program;
@@ -93,7 +95,7 @@ pub struct CriticBehavior {
     /// The result of merging a proposal. Set by [`Behavior::prepare`].
     proposal: OnceLock<ProposalMerge>,
     /// The result of merging the task's copy of the workspace. Set by [`Behavior::prepare`].
-    merge: OnceLock<Merge>,
+    merge: OnceLock<WorkspaceMerge>,
     /// Set if the work has no quotation to verify.
     warning: OnceLock<TaskWarning>,
 }
@@ -161,9 +163,9 @@ impl Behavior for CriticBehavior {
             else {
                 return Ok(PreparedWork::Done(self.verdict_event(verdict)));
             };
-            let composer = composer_of(&ports.natives, &author.spec);
+            let composer = composer_for_role(&ports.natives, &author.spec);
             let composer =
-                composer.ok_or_else(|| missing_component(&author, author.spec.compose.as_deref()))?;
+                composer.ok_or_else(|| missing_component_failure(&author, author.spec.compose.as_deref()))?;
             let Some(material) = composer.for_critic(body.bytes()) else {
                 return Ok(PreparedWork::Done(self.verdict_event(verdict)));
             };
@@ -172,10 +174,10 @@ impl Behavior for CriticBehavior {
             let order = WorkOrder::new(spec, &ports.roles, &role, material)
                 .for_critic(spec, &self.task.node)
                 .with_avoid_signals(self.task.receipt.as_ref())
-                .within_window(&*ports.models);
+                .with_window_limit(&*ports.models);
             // A critic prepares only once, and a second value would be identical.
             let _ = self.role_and_score.set((role, verdict.score_milli));
-            let prompts = order.prompts()?;
+            let prompts = order.into_prompts()?;
             // If another version was merged in the meantime, a recorded review of the earlier merge does not
             // apply to this one.
             let past = if self.proposal.get().is_some() || self.merge.get().is_some() {
@@ -209,7 +211,7 @@ impl Behavior for CriticBehavior {
             let opinion: OpinionAnswer = serde_json::from_value(opinion)
                 .map_err(|error| vec![violation(ReasonCode::ContractViolation, error.to_string())])?;
             Ok(self.verdict_event(CheckVerdict {
-                violations: objections(&opinion),
+                violations: opinion_violations(&opinion),
                 score_milli: *score_milli,
             }))
         })
@@ -291,7 +293,7 @@ impl CriticBehavior {
             let found = match check {
                 CheckSpec::Native(name) => {
                     let check = ports.natives.check_named(name).cloned();
-                    let check = check.ok_or_else(|| missing_component(author, Some(name)))?;
+                    let check = check.ok_or_else(|| missing_component_failure(author, Some(name)))?;
                     let work = work.clone();
                     let body = work.body.clone();
                     let found =
@@ -361,8 +363,9 @@ impl CriticBehavior {
             target: self.proposal.get().map(|proposal| proposal.merged_with),
         };
         let view = load_task_view(ports, spec, node, &author.spec.input, context).await?;
-        let composer = composer_of(&ports.natives, &author.spec);
-        let composer = composer.ok_or_else(|| missing_component(author, author.spec.compose.as_deref()))?;
+        let composer = composer_for_role(&ports.natives, &author.spec);
+        let composer =
+            composer.ok_or_else(|| missing_component_failure(author, author.spec.compose.as_deref()))?;
         let started = with_sources_blocking(ports, move |sources| composer.begin(&view, sources)).await??;
         Ok(CheckInput {
             task: BeginTask {
@@ -379,7 +382,7 @@ impl CriticBehavior {
     }
 
     fn verdict_event(&self, verdict: CheckVerdict) -> AgentEvent {
-        metrics::review(if verdict.accepted() {
+        metrics::record_review(if verdict.accepted() {
             "accepted"
         } else {
             "rejected"
@@ -432,7 +435,7 @@ async fn load_blob(ports: &AgentPorts, digest: Digest) -> Result<Blob, AgentFail
 }
 
 /// Converts a model's review to violations: none if it accepts, and at least one otherwise.
-fn objections(opinion: &OpinionAnswer) -> Vec<Violation> {
+fn opinion_violations(opinion: &OpinionAnswer) -> Vec<Violation> {
     if opinion.accept {
         return Vec::new();
     }

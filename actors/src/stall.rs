@@ -19,7 +19,7 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::tool::{ToolCall, canonical_json};
-use anthill_text::line::shortened;
+use anthill_text::line::shorten;
 
 /// The number of times that a call may return the same result before it counts as fruitless.
 pub const SAME_RESULTS_MAX: u32 = 2;
@@ -72,7 +72,7 @@ impl StallDetector {
         if times <= SAME_RESULTS_MAX {
             return None;
         }
-        let shown = shortened(&format!("{} {args}", call.tool), SHOWN_CHARS_MAX);
+        let shown = shorten(&format!("{} {args}", call.tool), SHOWN_CHARS_MAX);
         self.fruitless.push(format!("`{shown}`"));
         (self.fruitless.len() > FRUITLESS_MAX).then(|| self.describe_loop(times))
     }
@@ -82,7 +82,7 @@ impl StallDetector {
         let key = Digest::of_parts([answer.trim().as_bytes(), reasons.as_bytes()]);
         let times = self.rejections.entry(key).or_default();
         *times += 1;
-        let reasons = shortened(reasons, SHOWN_CHARS_MAX);
+        let reasons = shorten(reasons, SHOWN_CHARS_MAX);
         (*times > REJECTIONS_MAX).then(|| {
             format!("it gave the same answer {times} times, and it was rejected each time: {reasons}")
         })
@@ -103,7 +103,7 @@ impl StallDetector {
 }
 
 /// Returns the failure of a stalled attempt. `seen` is the detector's description.
-pub const fn failure(seen: String) -> AgentFailure {
+pub const fn stall_failure(seen: String) -> AgentFailure {
     AgentFailure {
         reason: ReasonCode::Stalled,
         detail: seen,

@@ -27,7 +27,7 @@ use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::conversations::TurnHost;
 use anthill_contracts::ports::knowledge::Knowledge;
 use anthill_contracts::ports::model::{ModelDelta, Models};
-use anthill_contracts::ports::native::Natives;
+use anthill_contracts::ports::native::NativeRegistry;
 use anthill_contracts::ports::policy::Rules;
 use anthill_contracts::ports::program::{Process, Programs};
 use anthill_contracts::ports::sources::SourcesRef;
@@ -102,7 +102,7 @@ pub struct AgentPorts {
     /// The job's roles.
     pub roles: Arc<Roles>,
     /// The parts of roles that are implemented in Rust.
-    pub natives: Arc<Natives>,
+    pub natives: Arc<NativeRegistry>,
     /// Starts the programs of roles and checks.
     pub programs: Arc<dyn Programs>,
     pub clock: Arc<dyn Clock>,

@@ -598,7 +598,10 @@ impl<P: RequestBuilder> LoopConversation<P> {
     }
 
     fn on_invalid_answer(&mut self, violations: Vec<Violation>) -> LoopDecision {
-        match violations.first().and_then(crate::answer::text_calls::failure) {
+        match violations
+            .first()
+            .and_then(crate::answer::text_calls::violation_to_failure)
+        {
             Some(_) => self.text_calls += 1,
             None => self.invalid_answers += 1,
         }

@@ -40,7 +40,7 @@ use serde_json::Value;
 
 use crate::agent::AgentEvent;
 use crate::answer::{self, text_calls};
-use crate::default_composer::composer_of;
+use crate::default_composer::composer_for_role;
 use crate::gate::CallOrigin;
 use crate::inbox::Listener;
 use crate::program_loop::Writes;
@@ -249,7 +249,7 @@ impl Behavior for WorkerBehavior {
             };
             let role = ports.role(name)?;
             if role.spec.proposes && self.task.change.is_none() {
-                return Err(missing_target(&role));
+                return Err(missing_target_failure(&role));
             }
             if let Some(workspace) = &ports.workspace {
                 let copy = workspace.open(&self.task.workspace_copy).await?;
@@ -269,8 +269,9 @@ impl Behavior for WorkerBehavior {
             if let RoleRunner::Native(name) = &role.spec.run {
                 return self.run_native(ports, &role, name, view, latest_version).await;
             }
-            let composer = composer_of(&ports.natives, &role.spec);
-            let composer = composer.ok_or_else(|| missing_component(&role, role.spec.compose.as_deref()))?;
+            let composer = composer_for_role(&ports.natives, &role.spec);
+            let composer =
+                composer.ok_or_else(|| missing_component_failure(&role, role.spec.compose.as_deref()))?;
             // An inline item is already in memory, and the default composer reads nothing else.
             let reads_nothing = role.spec.compose.is_none() && is_inline_item(view.item.as_deref());
             let begun = if reads_nothing {
@@ -314,13 +315,13 @@ impl Behavior for WorkerBehavior {
                 .for_worker(spec, &node, &ports.tools)
                 .with_objections(&self.task.objections)
                 .with_objections(self.task.history.prior_violations())
-                .with_earlier_effects(&earlier_effects(ports, &self.task.effects).await?)
+                .with_earlier_effects(&load_earlier_effects(ports, &self.task.effects).await?)
                 .with_target(target.as_ref())
                 .with_earlier_turns(earlier)
                 .with_signals(self.task.receipt.as_ref())
-                .within_window(&*ports.models)
-                .degraded(self.task.degradation);
-            let prompts = order.prompts()?;
+                .with_window_limit(&*ports.models)
+                .with_degradation(self.task.degradation);
+            let prompts = order.into_prompts()?;
             gather(prompts.tools().to_vec());
             let replay = replay(self, ports, &self.task.history, prompts).await?;
             Ok(PreparedWork::CallModel { replay })
@@ -334,19 +335,22 @@ impl Behavior for WorkerBehavior {
                 return Ok(AgentEvent::Failed { failure });
             };
             if !ports.roles.is_v1()
-                && let Some(violation) =
-                    text_calls::violation(&answer.text, &gathered.tools, gathered.role.contract(false))
-                        .or_else(|| {
-                            answer::list_violation(
-                                &answer.text,
-                                gathered.role.contract(self.task.spec.knowledge.used)?,
-                            )
-                        })
+                && let Some(violation) = text_calls::text_call_violation(
+                    &answer.text,
+                    &gathered.tools,
+                    gathered.role.contract(false),
+                )
+                .or_else(|| {
+                    answer::list_violation(
+                        &answer.text,
+                        gathered.role.contract(self.task.spec.knowledge.used)?,
+                    )
+                })
             {
                 return Err(vec![violation]);
             }
             let lessons = if self.task.spec.knowledge.used {
-                answer::lessons(&answer.text)
+                answer::parse_lessons(&answer.text)
             } else {
                 Vec::new()
             };
@@ -544,7 +548,7 @@ impl WorkerBehavior {
         newest: Option<Arc<ArtifactVersion>>,
     ) -> Result<PreparedWork, AgentFailure> {
         let native = ports.natives.role_named(name).cloned();
-        let native = native.ok_or_else(|| missing_component(role, Some(name)))?;
+        let native = native.ok_or_else(|| missing_component_failure(role, Some(name)))?;
         let made = with_sources_blocking(ports, move |sources| native.work(&view, sources)).await?;
         // A native role takes no steps, so the step id is derived from the round.
         let round = u32::try_from(self.task.history.rejections.len()).unwrap_or(u32::MAX);
@@ -584,7 +588,7 @@ impl WorkerBehavior {
     ) -> Result<Vec<u8>, AnswerError> {
         let takes_lessons = self.task.spec.knowledge.used;
         let text = match self.task.node.part.as_deref() {
-            Some(NodePurpose::Collapsed) => peers::conclusion(&answer.text),
+            Some(NodePurpose::Collapsed) => peers::extract_conclusion(&answer.text),
             _ => &answer.text,
         };
         let value = match inputs.role.contract(takes_lessons) {
@@ -655,7 +659,7 @@ impl WorkerBehavior {
     ) -> Result<Vec<u8>, AnswerError> {
         let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let work = Arc::clone(&inputs.composition);
-        if inputs.role.spec.compose.is_none() && is_short(&value) {
+        if inputs.role.spec.compose.is_none() && is_short_text(&value) {
             let opened = &opened;
             return work.compose(ValidatedAnswer { value, opened }, &*ports.sources);
         }
@@ -715,7 +719,7 @@ impl WorkerBehavior {
 }
 
 /// Whether an answer is a text short enough to compose without the blocking pool.
-fn is_short(answer: &Value) -> bool {
+fn is_short_text(answer: &Value) -> bool {
     answer.as_str().is_some_and(|text| text.len() <= SHORT_BYTES_MAX)
 }
 
@@ -805,7 +809,7 @@ async fn load_outputs(
 }
 
 /// Loads the arguments and results of earlier writes.
-async fn earlier_effects(
+async fn load_earlier_effects(
     ports: &AgentPorts,
     done: &[CompletedWrite],
 ) -> Result<Vec<EarlierEffect>, AgentFailure> {
@@ -857,7 +861,7 @@ pub(crate) async fn load_json<T: serde::de::DeserializeOwned>(
 }
 
 /// Returns the failure for a role that proposes changes but has no artifact to change.
-fn missing_target(role: &ReadyRole) -> AgentFailure {
+fn missing_target_failure(role: &ReadyRole) -> AgentFailure {
     AgentFailure {
         reason: ReasonCode::DependencyFailed,
         detail: format!(
@@ -870,7 +874,7 @@ fn missing_target(role: &ReadyRole) -> AgentFailure {
 
 /// Returns the failure for a role that needs a component which this build lacks, because the job was started by a
 /// different build.
-pub(crate) fn missing_component(role: &ReadyRole, native: Option<&str>) -> AgentFailure {
+pub(crate) fn missing_component_failure(role: &ReadyRole, native: Option<&str>) -> AgentFailure {
     let native = native.unwrap_or_default();
     AgentFailure::defect(format!(
         "the role `{}` requires `{native}`, which this build does not include",

@@ -33,7 +33,7 @@ pub struct JobWorkspace {
 }
 
 /// The result of a merge, for the critic to check.
-pub(crate) struct Merge {
+pub(crate) struct WorkspaceMerge {
     pub(crate) copy: MergedCopy,
     pub(crate) files: Arc<dyn Workspace>,
     pub(crate) conflict: Option<Violation>,
@@ -67,7 +67,7 @@ impl JobWorkspace {
             let packs = self.blobs(&self.packs).await?;
             let toolbox = Arc::clone(&self.toolbox);
             let commands = self.commands.clone();
-            blocking(move || toolbox.workspace(&packs, commands)).await
+            run_blocking(move || toolbox.workspace(&packs, commands)).await
         };
         self.base.get_or_try_init(opening).await.cloned()
     }
@@ -84,7 +84,7 @@ impl JobWorkspace {
         changes.extend(&copy.edits);
         let base = self.base().await?;
         let changes = self.blobs(&changes).await?;
-        blocking(move || base.branch(&changes)).await
+        run_blocking(move || base.branch(&changes)).await
     }
 
     /// Returns a patch of all merged changes, plus the non-conflicting changes in `unfinished`.
@@ -94,7 +94,7 @@ impl JobWorkspace {
         for copy in unfinished {
             changes.extend(self.merge(copy).await?.copy.changes);
         }
-        blocking(move || {
+        run_blocking(move || {
             let mut taken = Vec::new();
             for own in changes {
                 taken.extend(files.rebase(&[own], &taken)?.changes);
@@ -105,7 +105,7 @@ impl JobWorkspace {
     }
 
     /// Merges a task's copy with the changes that other tasks have merged since the copy was made.
-    pub(crate) async fn merge(&self, copy: &TaskCopy) -> Result<Merge, AgentFailure> {
+    pub(crate) async fn merge(&self, copy: &TaskCopy) -> Result<WorkspaceMerge, AgentFailure> {
         let origin = self
             .open(&TaskCopy {
                 edits: Vec::new(),
@@ -118,7 +118,7 @@ impl JobWorkspace {
             .await?;
         let own = self.blobs(&copy.edits).await?;
         let onto = u32::try_from(merges.len()).unwrap_or(u32::MAX);
-        blocking(move || {
+        run_blocking(move || {
             let RebaseOutcome { changes, conflicts } = origin.rebase(&own, &others)?;
             others.extend(changes.clone());
             let conflict = match conflicts.len() {
@@ -132,7 +132,7 @@ count => Some(Violation {
                     ),
                 }),
             };
-            Ok(Merge { copy: MergedCopy { onto, changes }, files: origin.branch(&others)?, conflict })
+            Ok(WorkspaceMerge { copy: MergedCopy { onto, changes }, files: origin.branch(&others)?, conflict })
         })
         .await
     }
@@ -164,7 +164,7 @@ count => Some(Violation {
     }
 }
 
-async fn blocking<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, AgentFailure> + Send + 'static,
 ) -> Result<T, AgentFailure> {
     let working = tokio::task::spawn_blocking(work).await;

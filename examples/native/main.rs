@@ -10,18 +10,18 @@
 use std::process::ExitCode;
 
 use anthill_contracts::fault::AgentFailure;
-use anthill_contracts::job::artifact::{Violation, body_of};
+use anthill_contracts::job::artifact::{Violation, encode_body};
 use anthill_contracts::job::listed_inputs;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::native::{
-    AnswerError, CheckVerdict, Composer, Composition, NativeCheck, NativeError, NativeRole, Natives,
+    AnswerError, CheckVerdict, Composer, Composition, NativeCheck, NativeError, NativeRegistry, NativeRole,
     PromptMaterial, PromptPiece, TaskView, ValidatedAnswer, WorkView,
 };
 use anthill_contracts::ports::sources::InputSources;
 use serde_json::{Value, json};
 
 fn main() -> ExitCode {
-    let natives = Natives::default()
+    let natives = NativeRegistry::default()
         .role("example/outline", Outline)
         .composer("example/opening", Opening)
         .check("example/short", Short);
@@ -41,7 +41,7 @@ impl NativeRole for Outline {
             .filter_map(|passage| passage.heading)
             .collect();
         headings.dedup();
-        Ok(body_of(&json!({ "path": slice.path, "headings": headings })))
+        Ok(encode_body(&json!({ "path": slice.path, "headings": headings })))
     }
 }
 

@@ -198,7 +198,7 @@ impl ConversationState {
     }
 
     /// Returns the sequence number and sender of the first unanswered message, unless it was stopped.
-    pub fn current(&self) -> Option<(u64, &Sender)> {
+    pub fn current_message(&self) -> Option<(u64, &Sender)> {
         self.mailbox
             .front()
             .filter(|first| first.stop.is_none())
@@ -502,9 +502,9 @@ impl ConversationState {
     }
 
     fn end_summary(&mut self, turns: &[PastTurn], end: TurnEnd, was_too_long: bool) {
-        if was_too_long && (turns.len() > 1 || split_first(&mut self.context.history)) {
+        if was_too_long && (turns.len() > 1 || split_first_turn(&mut self.context.history)) {
             // The model did not read all of these turns, so retry the summary with less history.
-            self.lower_context_limit(Some(bytes_of(turns) / 4));
+            self.lower_context_limit(Some(total_bytes(turns) / 4));
             self.has_tried_summary = false;
         } else if end.status == JobStatus::Succeeded {
             self.context.history.drain(..turns.len());
@@ -575,7 +575,7 @@ impl ConversationState {
         // long.
         if feedback.was_too_long && end.status == JobStatus::Succeeded {
             self.lower_context_limit(
-                Some(bytes_of(shown) / 4).filter(|tokens| *tokens >= CONTEXT_TOKENS_MIN),
+                Some(total_bytes(shown) / 4).filter(|tokens| *tokens >= CONTEXT_TOKENS_MIN),
             );
         }
         if let Some(reminders) = reminders {
@@ -627,7 +627,7 @@ fn status_note(end: &TurnEnd) -> String {
 }
 
 /// Splits the first turn in two so that each half fits in a summary. Returns `false` if it is too short to split.
-fn split_first(history: &mut Vec<PastTurn>) -> bool {
+fn split_first_turn(history: &mut Vec<PastTurn>) -> bool {
     let is_long = |turn: &&mut PastTurn| turn.message.len().max(turn.reply.len()) >= SPLIT_BYTES_MIN;
     let Some(first) = history.first_mut().filter(is_long) else {
         return false;
@@ -659,7 +659,7 @@ fn split_first(history: &mut Vec<PastTurn>) -> bool {
     true
 }
 
-fn bytes_of(turns: &[PastTurn]) -> usize {
+fn total_bytes(turns: &[PastTurn]) -> usize {
     let calls = turns.iter().flat_map(|turn| &turn.calls);
     let texts = turns.iter().map(|turn| turn.message.len() + turn.reply.len());
     texts
@@ -670,7 +670,7 @@ fn bytes_of(turns: &[PastTurn]) -> usize {
 /// Whether `turns` fill more than `sixteenths`/16 of the context, at four bytes per token, or number more than
 /// `sixteenths`/4 of `TURNS_MAX`.
 fn history_exceeds(turns: &[PastTurn], context_tokens: usize, sixteenths: usize) -> bool {
-    4 * bytes_of(turns) > sixteenths * context_tokens || 4 * turns.len() > sixteenths * TURNS_MAX
+    4 * total_bytes(turns) > sixteenths * context_tokens || 4 * turns.len() > sixteenths * TURNS_MAX
 }
 
 /// Returns the outcome of a turn whose job was never submitted.

@@ -31,7 +31,7 @@ pub const SPENT_DOLLARS: &str = "anthill_supervisors_spent_dollars_total";
 /// Unfinished jobs, by `tenant` and `state`: `running`, `waiting`, `paused`, `held` or `asking`.
 pub const OPEN_JOBS: &str = "anthill_supervisors_open_jobs";
 /// The longest time that a running job has gone without a journal write or a known reason to wait, by `tenant`.
-pub const STILL_SECONDS: &str = "anthill_supervisors_still_seconds";
+pub const INACTIVITY_SECONDS: &str = "anthill_supervisors_still_seconds";
 /// The fraction of a budget that is spent, by `tenant` and `period`. The shared budget has no tenant.
 pub const BUDGET_USED_RATIO: &str = "anthill_supervisors_budget_used_ratio";
 /// Jobs that succeeded without a clean result, by `tenant`.
@@ -39,13 +39,13 @@ pub const UNCLEAN_JOBS: &str = "anthill_supervisors_unclean_jobs_total";
 /// Agents that finished on an outdated version of an artifact or input, by `tenant`.
 pub const SUPERSEDED_RESULTS: &str = "anthill_supervisors_superseded_results_total";
 /// Run reports that the knowledge actor did not accept before the deadline, by `occasion`: `run` or `opening`.
-pub const CONCLUSIONS_GIVEN_UP: &str = "anthill_supervisors_given_up_conclusions_total";
+pub const REPORTS_DROPPED: &str = "anthill_supervisors_given_up_conclusions_total";
 /// Run reports of an earlier process that were delivered when its data directory was reopened.
-pub const CONCLUSIONS_CAUGHT_UP: &str = "anthill_supervisors_caught_up_conclusions_total";
+pub const REPORTS_REPLAYED: &str = "anthill_supervisors_caught_up_conclusions_total";
 /// Agents that started without knowledge because their recall timed out, by `agent`.
 pub const RECALL_TIMEOUTS: &str = "anthill_supervisors_recall_timeouts_total";
 /// An earlier daemon's unfinished jobs that could not be resumed and need an operator.
-pub const JOBS_LEFT: &str = "anthill_supervisors_left_jobs_total";
+pub const JOBS_NOT_RESUMED: &str = "anthill_supervisors_left_jobs_total";
 /// Jobs that this node took over from a node whose lease had expired.
 pub const FAILOVERS: &str = "anthill_supervisors_failovers_total";
 /// The cluster's jobs that are due and have no owner. Every node reports the same number.
@@ -131,14 +131,14 @@ pub fn describe() {
         "Agents that are not restarted, by `strategy` and `kind`. Moves when a task fails because its input \
          keeps crashing its agent."
     );
-    quarantined(0);
+    record_quarantines(0);
     describe_counter!(
-        CONCLUSIONS_GIVEN_UP,
+        REPORTS_DROPPED,
         "Run outcomes that the knowledge service did not record, by `occasion` (run or opening). Moves when \
          it is busy, unavailable or not writable for several seconds."
     );
     describe_counter!(
-        CONCLUSIONS_CAUGHT_UP,
+        REPORTS_REPLAYED,
         "Run outcomes of an earlier process that were reported late. Moves when a data directory is opened \
          after a crash."
     );
@@ -176,7 +176,7 @@ fn describe_jobs() {
          job starts, ends or changes state."
     );
     describe_gauge!(
-        STILL_SECONDS,
+        INACTIVITY_SECONDS,
         Unit::Seconds,
         "Longest time that a running job has gone without a journal write or a known reason to wait, by \
          `tenant`. Moves when a model, a program or the daemon hangs."
@@ -191,7 +191,7 @@ fn describe_jobs() {
          agent's input changes while it runs."
     );
     describe_counter!(
-        JOBS_LEFT,
+        JOBS_NOT_RESUMED,
         "Unfinished jobs that cannot resume without an operator. Moves when a daemon starts and a model or \
          an input of such a job is missing."
     );
@@ -279,20 +279,20 @@ fn describe_calls() {
 /// not fire.
 fn init_counters() {
     for name in [
-        JOBS_LEFT,
+        JOBS_NOT_RESUMED,
         FAILOVERS,
         COLLECTIONS_FAILED,
-        CONCLUSIONS_CAUGHT_UP,
+        REPORTS_REPLAYED,
         FRAMES,
     ] {
         counter!(name).increment(0);
     }
-    jobs_unclaimed(0);
+    set_jobs_unclaimed(0);
     for event in ["started", "restarted", "succeeded", "failed"] {
         counter!(SUBTASKS, "event" => event).increment(0);
     }
     for occasion in ["run", "opening"] {
-        counter!(CONCLUSIONS_GIVEN_UP, "occasion" => occasion).increment(0);
+        counter!(REPORTS_DROPPED, "occasion" => occasion).increment(0);
     }
     for kind in [AgentKind::Planner, AgentKind::Worker, AgentKind::Critic] {
         counter!(RECALL_TIMEOUTS, "agent" => kind.as_str()).increment(0);
@@ -343,7 +343,7 @@ pub(crate) fn init_role(tenant: &TenantId, name: &str, tiers: usize) {
 }
 
 pub(crate) fn report_dropped(occasion: &'static str) {
-    counter!(CONCLUSIONS_GIVEN_UP, "occasion" => occasion).increment(1);
+    counter!(REPORTS_DROPPED, "occasion" => occasion).increment(1);
 }
 
 /// Counts a failed garbage collection run.
@@ -352,7 +352,7 @@ pub fn collection_failed() {
 }
 
 pub(crate) fn report_replayed() {
-    counter!(CONCLUSIONS_CAUGHT_UP).increment(1);
+    counter!(REPORTS_REPLAYED).increment(1);
 }
 
 pub(crate) fn recall_timed_out(agent: &'static str) {
@@ -365,7 +365,7 @@ pub(crate) fn tier_ended(tenant: &TenantId, role: &str, tier: usize, outcome: Ti
     counter!(TIER_RUNS, "role" => role, "tier" => tier, "outcome" => outcome.as_str()).increment(1);
 }
 
-pub(crate) fn subtask(event: &'static str) {
+pub(crate) fn record_subtask(event: &'static str) {
     counter!(SUBTASKS, "event" => event).increment(1);
 }
 
@@ -381,21 +381,21 @@ pub(crate) fn job_ended(tenant: &TenantId, status: JobStatus, reason: Option<Rea
     histogram!(JOB_RUN_SECONDS, "tenant" => tenant).record(took);
 }
 
-pub(crate) fn quarantined(agents: u64) {
+pub(crate) fn record_quarantines(agents: u64) {
     counter!(QUARANTINES, "strategy" => "one_for_one", "kind" => "worker").increment(agents);
 }
 
-pub(crate) fn spent(tenant: &TenantId, cost: &Amount) {
+pub(crate) fn record_spending(tenant: &TenantId, cost: &Amount) {
     let tenant = labels::TENANTS.of(tenant.as_str());
     gauge!(SPENT_DOLLARS, "tenant" => tenant).increment(cost.usd_micro as f64 / 1e6);
 }
 
-pub(crate) fn superseded(tenant: &TenantId, results: u64) {
+pub(crate) fn record_superseded(tenant: &TenantId, results: u64) {
     let tenant = labels::TENANTS.of(tenant.as_str());
     counter!(SUPERSEDED_RESULTS, "tenant" => tenant).increment(results);
 }
 
-pub(crate) fn unclean_job(tenant: &TenantId) {
+pub(crate) fn record_unclean_job(tenant: &TenantId) {
     counter!(UNCLEAN_JOBS, "tenant" => labels::TENANTS.of(tenant.as_str())).increment(1);
 }
 
@@ -425,40 +425,40 @@ pub fn approval_answered(verdict: &ApprovalVerdict) {
 }
 
 /// Sets the number of a tenant's writes in doubt.
-pub fn effects_in_doubt(tenant: &Arc<str>, effects: u64) {
+pub fn set_effects_in_doubt(tenant: &Arc<str>, effects: u64) {
     gauge!(EFFECTS_IN_DOUBT, "tenant" => Arc::clone(tenant)).set(effects as f64);
 }
 
 /// Sets the number of a tenant's calls that are waiting for approval, and the age of the oldest.
-pub fn waiting_approvals(tenant: &Arc<str>, calls: u64, oldest: Duration) {
+pub fn set_waiting_approvals(tenant: &Arc<str>, calls: u64, oldest: Duration) {
     gauge!(WAITING_APPROVALS, "tenant" => Arc::clone(tenant)).set(calls as f64);
     gauge!(APPROVAL_AGE_SECONDS, "tenant" => Arc::clone(tenant)).set(oldest);
 }
 
 /// Sets the waiting time of the first job in a tenant's queue.
-pub fn queue_age(tenant: &Arc<str>, age: Duration) {
+pub fn set_queue_age(tenant: &Arc<str>, age: Duration) {
     gauge!(QUEUE_AGE_SECONDS, "tenant" => Arc::clone(tenant)).set(age);
 }
 
 /// Sets the number of a tenant's open jobs in one state.
-pub fn open_jobs(tenant: &Arc<str>, state: OpenJobState, jobs: u64) {
+pub fn set_open_jobs(tenant: &Arc<str>, state: OpenJobState, jobs: u64) {
     gauge!(OPEN_JOBS, "tenant" => Arc::clone(tenant), "state" => state.as_str()).set(jobs as f64);
 }
 
 /// Sets the longest time for which one of a tenant's jobs has made no progress, and the number of stuck jobs.
-pub fn job_inactivity(tenant: &Arc<str>, time: Duration, stuck: u64) {
+pub fn set_job_inactivity(tenant: &Arc<str>, time: Duration, stuck: u64) {
     gauge!(STUCK_JOBS, "tenant" => Arc::clone(tenant)).set(stuck as f64);
-    gauge!(STILL_SECONDS, "tenant" => Arc::clone(tenant)).set(time);
+    gauge!(INACTIVITY_SECONDS, "tenant" => Arc::clone(tenant)).set(time);
 }
 
 /// Sets the spent fraction of a budget. An empty tenant name means the budget shared by all tenants.
-pub fn budget_used(tenant: &Arc<str>, period: Period, share: f64) {
+pub fn set_budget_used(tenant: &Arc<str>, period: Period, share: f64) {
     gauge!(BUDGET_USED_RATIO, "tenant" => Arc::clone(tenant), "period" => period.as_str()).set(share);
 }
 
 /// Counts an open job that the daemon could not resume.
 pub fn job_not_resumed() {
-    counter!(JOBS_LEFT).increment(1);
+    counter!(JOBS_NOT_RESUMED).increment(1);
 }
 
 /// Counts a job taken over from a node whose lease had expired.
@@ -467,7 +467,7 @@ pub fn job_failed_over() {
 }
 
 /// Sets the number of jobs that are due and have no owner.
-pub fn jobs_unclaimed(jobs: u64) {
+pub fn set_jobs_unclaimed(jobs: u64) {
     gauge!(JOBS_UNCLAIMED).set(u32::try_from(jobs).unwrap_or(u32::MAX));
 }
 

@@ -37,14 +37,14 @@ use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::gateway::WorkerDirectory;
 use anthill_contracts::ports::knowledge::{Embedder, Knowledge, KnowledgeError, KnowledgeStore};
 use anthill_contracts::ports::model::{ModelDelay, Models};
-use anthill_contracts::ports::native::Natives;
+use anthill_contracts::ports::native::NativeRegistry;
 use anthill_contracts::ports::policy::Policy;
 use anthill_contracts::ports::program::Programs;
 use anthill_contracts::ports::sources::{InputSources, SourceError, SourcesRef};
 use anthill_contracts::ports::store::{JobRow, Store};
 use anthill_contracts::ports::tool::{ToolSpec, Toolbox};
 use anthill_knowledge::guards::GuardRegistry;
-use anthill_knowledge::{ArchiveClient, Builtin, KnowledgeArguments, KnowledgeHandle, Params};
+use anthill_knowledge::{ArchiveClient, BuiltinSignal, KnowledgeArguments, KnowledgeHandle, Params};
 use anthill_otp::child_spec::{ChildSpec, SupervisorSpec};
 use anthill_otp::names::NameRegistry;
 use anthill_otp::strategy::{CommandError, SupervisorEvent};
@@ -61,7 +61,7 @@ use crate::watch::{JobEnd, JobProgress, JobWatch};
 use crate::{forecast, tenant};
 
 pub use bundles::OpenBundle;
-pub use calls::{CallClaim, error_of_call};
+pub use calls::{CallClaim, call_error};
 
 mod actor_tree;
 pub(crate) mod bundles;
@@ -107,7 +107,7 @@ pub struct NodeArguments {
     /// The cluster's fact archive, if there is one.
     pub archive: Option<ArchiveClient>,
     /// The built-in signals that the node starts with.
-    pub builtins: Arc<[Builtin]>,
+    pub builtins: Arc<[BuiltinSignal]>,
     /// The parameters for evaluating and ranking learned signals.
     pub params: Params,
     /// The groups that the node's tenants have joined.
@@ -140,7 +140,7 @@ pub struct BundlePorts {
     /// Loads a bundle from a directory.
     pub open: OpenBundle,
     /// The parts of roles that are written in Rust.
-    pub natives: Natives,
+    pub natives: NativeRegistry,
     /// Starts the programs of roles and checks.
     pub programs: Arc<dyn Programs>,
 }
@@ -316,8 +316,8 @@ impl Node {
         } else {
             bundles.load_for_new_job(spec).await?
         };
-        let spec = draft::apply(spec, bundle.roles.bundle(), &*self.arguments.policy, is_fork)?;
-        let spec = prepare(spec, &bundle.roles)?;
+        let spec = draft::apply_policy(spec, bundle.roles.bundle(), &*self.arguments.policy, is_fork)?;
+        let spec = prepare_spec(spec, &bundle.roles)?;
         let (spec, bundle, choices) = if is_kept {
             (spec, bundle, Vec::new())
         } else {
@@ -340,12 +340,12 @@ impl Node {
         let (spec, copy) = if is_fork {
             (spec, Vec::new())
         } else {
-            workspace::copy(spec, &sources).await?
+            workspace::snapshot_input(spec, &sources).await?
         };
         if !is_fork {
             match self
                 .knowledge
-                .learn_prior(&spec, bundle.roles.bundle(), provenance.teaches_as)
+                .add_bundle_priors(&spec, bundle.roles.bundle(), provenance.teaches_as)
                 .await
             {
                 // The next job that uses this bundle will add its lessons.
@@ -361,8 +361,11 @@ impl Node {
         let choices = choices.into_iter().map(|choice| JobEvent::ChoiceMade {
             choice: Box::new(choice),
         });
-        let initial_events: Vec<JobEvent> =
-            origin.into_iter().chain(choices).chain(version.event()).collect();
+        let initial_events: Vec<JobEvent> = origin
+            .into_iter()
+            .chain(choices)
+            .chain(version.to_event())
+            .collect();
         let files = spec.bundle.as_ref().map_or_else(Vec::new, |_| bundle.blobs());
         let blobs = [files, copy, table].concat();
         if start == JobStart::Later {
@@ -400,7 +403,7 @@ impl Node {
             .load_for_new_job(Arc::new(spec))
             .await?;
         rows::strip_stored_table(&mut spec);
-        let spec = prepare(spec, &bundle.roles)?;
+        let spec = prepare_spec(spec, &bundle.roles)?;
         let (spec, bundle, choices) = Box::pin(self.choose(spec, bundle)).await?;
         let spec = self.with_fitting_chunks(spec, &bundle.roles);
         let sources = self.open_inputs(&spec, InputCheck::Skipped).await?;
@@ -423,7 +426,7 @@ impl Node {
                 return Ok(end);
             }
             // The job paused or its lead failed before the cancellation, so it no longer has a lead.
-            wait_gone(&run.job_progress).await?;
+            wait_for_cleanup(&run.job_progress).await?;
         }
         let arguments = &self.arguments;
         Box::pin(offline_jobs::cancel(
@@ -626,7 +629,7 @@ impl Node {
                 Err(RegisterRunError::AlreadyRunning(earlier))
                     if earlier.job_progress.outcome().is_some() =>
                 {
-                    wait_gone(&earlier.job_progress).await?;
+                    wait_for_cleanup(&earlier.job_progress).await?;
                 }
                 Err(RegisterRunError::AlreadyRunning(_)) => {
                     let message = format!("{job_id} is already running");
@@ -642,7 +645,7 @@ impl Node {
 
     /// Returns a tenant's supervisor, starting it on first use.
     async fn tenant_supervisor(&self, tenant: &TenantId) -> Result<SupervisorHandle, SupervisorError> {
-        let name = tenant::name_of(tenant);
+        let name = tenant::supervisor_name(tenant);
         if let Some(handle) = self.names.find(&name) {
             return Ok(handle);
         }
@@ -765,7 +768,7 @@ fn start_executor(handle: ExecutorHandle, arguments: ExecutorArguments, vitals: 
         let vitals = vitals.clone();
         async move {
             let (cell, task) = handle.spawn_linked(arguments, ctx.supervisor).await?;
-            vitals.started(cell.clone());
+            vitals.set_cell(cell.clone());
             Ok(StartedChild::new(cell, task))
         }
     })
@@ -802,7 +805,7 @@ fn start_knowledge(
         let vitals = vitals.clone();
         async move {
             let (cell, task) = handle.spawn_linked(arguments, ctx.supervisor).await?;
-            vitals.started(cell.clone());
+            vitals.set_cell(cell.clone());
             Ok(StartedChild::new(cell, task))
         }
     });
@@ -841,8 +844,8 @@ async fn poll_for_tenant<T>(look: impl Fn() -> Option<T>) -> Option<T> {
 }
 
 /// Waits until a run that has ended is cleaned up.
-async fn wait_gone(job_progress: &JobProgress) -> Result<(), UserError> {
-    let waited = tokio::time::timeout(COMMAND_TIME_MAX, job_progress.wait_gone()).await;
+async fn wait_for_cleanup(job_progress: &JobProgress) -> Result<(), UserError> {
+    let waited = tokio::time::timeout(COMMAND_TIME_MAX, job_progress.wait_cleaned_up()).await;
     waited.map_err(|_| defect("the job's previous run has not been cleaned up"))
 }
 
@@ -854,7 +857,7 @@ fn crash_loop_end() -> JobEnd {
 }
 
 /// Fills in a job's defaults and the plan for its table, and validates the result.
-fn prepare(spec: Arc<JobSpec>, roles: &Roles) -> Result<Arc<JobSpec>, UserError> {
+fn prepare_spec(spec: Arc<JobSpec>, roles: &Roles) -> Result<Arc<JobSpec>, UserError> {
     let spec = planner::with_defaults(spec, roles.bundle());
     let spec = planner::with_rows_plan(spec, roles.bundle())?;
     planner::validate_spec(&spec, roles)?;

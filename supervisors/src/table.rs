@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anthill_actors::memo::row_context;
+use anthill_actors::memo::row_context_digest;
 use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::UserError;
@@ -12,7 +12,9 @@ use anthill_contracts::job::bundle::{CLAIM_TOOL, EVERY_TOOL, RoleRunner};
 use anthill_contracts::job::plan::ITEMS_MAX;
 use anthill_contracts::job::rows::{OutputField, RowLayout, RowPlacement, RowsSpec, StoredTable};
 use anthill_contracts::job::spec::{InputSpec, JobSpec};
-use anthill_contracts::job::table::{Batches, TableCell, TableHeader, TableRequest, TableRow, invalid};
+use anthill_contracts::job::table::{
+    BatchBuilder, TableCell, TableHeader, TableRequest, TableRow, invalid_table,
+};
 use anthill_contracts::job::wait::LEAD_TOOLS;
 use anthill_contracts::ports::policy::Rules;
 use anthill_contracts::ports::sources::{DocumentListing, SourceError, SourcesRef};
@@ -20,7 +22,7 @@ use anthill_contracts::ports::tool::ToolRun;
 use serde_json::Value;
 
 /// Maximum total size of the cells shown to agents in a job without child jobs. They all go into one journal frame.
-const OWN_BYTES_MAX: u64 = 32 * 1024 * 1024;
+const LOCAL_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
 /// Loads jobs' tables. Performs blocking I/O.
 pub struct TableLoader<'a> {
@@ -58,14 +60,14 @@ impl TableLoader<'_> {
         } else {
             (self.open)(spec)?.list()?
         };
-        table.context = row_context(spec, node, self.roles, &documents);
+        table.context = row_context_digest(spec, node, self.roles, &documents);
         table.placement = match self.child_job_blocker(role) {
             None if table.batches.len() > 1 => RowPlacement::Children,
-            Some(why) if table.rows() > ITEMS_MAX as u64 || table.shown_bytes > OWN_BYTES_MAX => {
-                return Err(invalid(format!(
+            Some(why) if table.rows() > ITEMS_MAX as u64 || table.shown_bytes > LOCAL_BYTES_MAX => {
+                return Err(invalid_table(format!(
                     "`{}` {why}, so its table may have at most {ITEMS_MAX} rows and {} MiB: split it",
                     role.name,
-                    OWN_BYTES_MAX >> 20
+                    LOCAL_BYTES_MAX >> 20
                 )));
             }
             _ => RowPlacement::Own,
@@ -86,7 +88,7 @@ impl TableLoader<'_> {
         role: &ReadyRole,
     ) -> Result<(StoredTable, Vec<Blob>), UserError> {
         let inputs = vec![InputSpec::whole(rows.path.clone())];
-        let expected = expected_column(rows, &fields_of(role))?.map(|(_, column)| column.to_owned());
+        let expected = expected_column(rows, &output_fields(role))?.map(|(_, column)| column.to_owned());
         let request = TableRequest {
             columns: role
                 .spec
@@ -107,7 +109,7 @@ impl TableLoader<'_> {
         })?
         .table(&request)?;
         if batches.rows == 0 {
-            return Err(invalid("the table has no rows"));
+            return Err(invalid_table("the table has no rows"));
         }
         let mut table = StoredTable {
             layout: layout(header, rows, role)?,
@@ -145,7 +147,7 @@ impl TableLoader<'_> {
         match tools.find(|name| {
             rows.key.is_none() && bundle.tools.get(*name).is_some_and(|tool| tool.effect.writes())
         }) {
-            Some(tool) => Err(invalid(RowsSpec::needs_key(tool))),
+            Some(tool) => Err(invalid_table(RowsSpec::needs_key(tool))),
             None => Ok(()),
         }
     }
@@ -178,7 +180,7 @@ impl TableLoader<'_> {
 }
 
 fn layout(header: TableHeader, rows: &RowsSpec, role: &ReadyRole) -> Result<RowLayout, UserError> {
-    let fields = fields_of(role);
+    let fields = output_fields(role);
     let expected = expected_column(rows, &fields)?
         .map(|(field, name)| header.column(name).map(|column| (field, column)))
         .transpose()?;
@@ -206,7 +208,7 @@ fn layout(header: TableHeader, rows: &RowsSpec, role: &ReadyRole) -> Result<RowL
             .chain(&key)
             .any(is_hidden)
     {
-        return Err(invalid(
+        return Err(invalid_table(
             "the column of expected values is hidden from the agent, so it cannot be its input or the key",
         ));
     }
@@ -237,7 +239,7 @@ fn expected_column<'a>(
         .map(Some)
         .ok_or_else(|| {
             let known: Vec<_> = fields.iter().map(OutputField::name).collect();
-            invalid(format!(
+            invalid_table(format!(
                 "invalid `expected`: write `FIELD={column}`, with one of the fields {}",
                 known.join(", ")
             ))
@@ -246,7 +248,7 @@ fn expected_column<'a>(
 
 /// Returns a role's output fields: its contract's properties with the required ones first, or else a single field for
 /// the whole answer.
-fn fields_of(role: &ReadyRole) -> Vec<OutputField> {
+fn output_fields(role: &ReadyRole) -> Vec<OutputField> {
     let schema = role
         .contract(false)
         .map_or(&Value::Null, |contract| &contract.schema.schema);
@@ -287,13 +289,13 @@ fn check_keys(layout: &RowLayout, bodies: &[Blob]) -> Result<(), UserError> {
         for row in TableRow::all_in(body)? {
             let key = layout.label(&row);
             if key.is_empty() {
-                return Err(invalid(format!(
+                return Err(invalid_table(format!(
                     "row {} has no key: give each row its own",
                     row.0
                 )));
             }
             if let Some(other) = seen.insert(Digest::of(key.as_bytes()), row.0) {
-                return Err(invalid(format!(
+                return Err(invalid_table(format!(
                     "rows {other} and {} have the key `{key:.80}`: give each row its own",
                     row.0
                 )));
@@ -305,7 +307,7 @@ fn check_keys(layout: &RowLayout, bodies: &[Blob]) -> Result<(), UserError> {
 
 /// Samples `size` of `all` rows. They are evenly spaced, because tables are often sorted.
 fn sample(bodies: &[Blob], size: u64, all: u64) -> Result<Vec<Blob>, UserError> {
-    let mut sample = Batches::default();
+    let mut sample = BatchBuilder::default();
     for body in bodies {
         for row in TableRow::all_in(body)? {
             if row.0 == sample.rows * all / size + 1 {

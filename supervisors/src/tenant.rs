@@ -30,7 +30,7 @@ pub const JOBS_MAX: usize = 10_000;
 pub const TENANTS_MAX: usize = 16_384;
 
 /// Returns the name under which a tenant's supervisor is registered on its node.
-pub(crate) fn name_of(tenant: &TenantId) -> String {
+pub(crate) fn supervisor_name(tenant: &TenantId) -> String {
     format!("tenant/{tenant}")
 }
 
@@ -42,7 +42,7 @@ pub(crate) fn root_spec() -> SupervisorSpec {
 }
 
 fn spec(tenant: &TenantId) -> SupervisorSpec {
-    SupervisorSpec::new(name_of(tenant))
+    SupervisorSpec::new(supervisor_name(tenant))
         .stop_order(StopOrder::Together)
         .children_max(JOBS_MAX)
 }
@@ -55,7 +55,7 @@ pub(crate) fn supervisor_arguments(
     events: impl Fn(SupervisorEvent) + Send + Sync + 'static,
 ) -> SupervisorArguments {
     SupervisorArguments::new(spec(tenant), clock)
-        .named(names, name_of(tenant))
+        .named(names, supervisor_name(tenant))
         .events(events)
 }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
 use anthill_contracts::fault::{AgentFailure, UserError};
-use anthill_contracts::ports::program::{Process, Program, ProgramFiles, Programs, Variables};
+use anthill_contracts::ports::program::{Process, Program, ProgramEnv, ProgramFiles, Programs};
 
 use crate::node::BundlePorts;
 
@@ -25,7 +25,7 @@ impl Programs for NoPrograms {
         &self,
         program: &Program,
         _: &ProgramFiles,
-        _: &Variables,
+        _: &ProgramEnv,
     ) -> Result<Box<dyn Process>, AgentFailure> {
         Err(AgentFailure::defect(format!(
             "no program is started here, and not {program:?}"

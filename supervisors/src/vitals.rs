@@ -20,7 +20,7 @@ struct VitalsInner {
 }
 
 impl Vitals {
-    pub(crate) fn started(&self, cell: ActorCell) {
+    pub(crate) fn set_cell(&self, cell: ActorCell) {
         self.state().cell = Some(cell);
     }
 

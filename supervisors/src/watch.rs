@@ -100,7 +100,7 @@ impl JobProgress {
     }
 
     /// Publishes that the run is cleaned up, so that another may start.
-    pub(crate) fn mark_gone(&self) {
+    pub(crate) fn mark_cleaned_up(&self) {
         self.progress.send_modify(|progress| progress.gone = true);
         self.ending.send_replace(());
     }
@@ -124,7 +124,7 @@ impl JobProgress {
 
     /// Returns a function that checks whether the run ended without finishing its job. It keeps nothing else of the run
     /// alive.
-    pub(crate) fn interruption(&self) -> Arc<dyn Fn() -> bool + Send + Sync> {
+    pub(crate) fn interruption_check(&self) -> Arc<dyn Fn() -> bool + Send + Sync> {
         let progress = self.progress.subscribe();
         Arc::new(move || {
             progress
@@ -145,7 +145,7 @@ impl JobProgress {
     }
 
     /// Waits until the run is cleaned up.
-    pub(crate) async fn wait_gone(&self) {
+    pub(crate) async fn wait_cleaned_up(&self) {
         let mut ending = self.ending.subscribe();
         while !self.progress.borrow().gone {
             // This cannot fail, because `self` owns the sender.
@@ -238,7 +238,7 @@ impl JobWatch {
             }
             let progress = self.progress.borrow_and_update().clone();
             if self.next_seq <= progress.seq {
-                self.keep_pace().await;
+                self.wait_for_pace().await;
                 let pages = self
                     .pages
                     .get_or_insert_with(|| self.shared_pages.get_or_create());
@@ -275,7 +275,7 @@ impl JobWatch {
         wait_for_end(&self.progress, &mut self.ending).await
     }
 
-    async fn keep_pace(&mut self) {
+    async fn wait_for_pace(&mut self) {
         if let Some(pause) = self.pause.take() {
             tokio::select! {
                 biased;

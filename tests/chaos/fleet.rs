@@ -19,7 +19,7 @@ use anthill_kit::counterparts::missing;
 use anthill_kit::extent::endurance;
 use anthill_kit::running::Running;
 use anthill_kit::wait::{WAIT_MAX, wait_for, wait_up_to};
-use anthill_signals::facts::codec::read_snapshot;
+use anthill_signals::facts::codec::decode_snapshot;
 use anthill_signals::facts::fact::Fact;
 use futures::future::join_all;
 use network::Network;
@@ -424,7 +424,7 @@ fn jobs_of(node: &Node) -> Vec<Value> {
 
 /// The signals of an export.
 fn signals_in(export: &[u8]) -> BTreeSet<SignalId> {
-    let facts = read_snapshot(export).expect("it is whole").into_iter();
+    let facts = decode_snapshot(export).expect("it is whole").into_iter();
     let signals = facts.filter_map(|fact| match fact {
         Fact::Signal { signal, .. } => Some(signal.id),
         _ => None,

@@ -169,7 +169,7 @@ impl Sim {
             .truth
             .fold
             .ledger
-            .outstanding()
+            .open_reservations()
             .any(|(task_id, _, _)| task_id == agent.key.task_id);
         self.damage.agent_with_grant += u64::from(held);
         self.say_crashed(agent.lead, agent.key);
@@ -252,7 +252,7 @@ impl Sim {
 
     /// An agent has got nowhere, and says what it has repeated.
     fn stall(&mut self, no: AgentNo, seen: String) {
-        let failure = stall::failure(seen);
+        let failure = stall::stall_failure(seen);
         self.say_last(no, AgentEvent::Failed { failure });
     }
 

@@ -379,7 +379,10 @@ impl Sim {
                 .lead
                 .check()
                 .map_err(|flaw| Breach::new("I8 budget", format!("the lead says: {flaw}")))?;
-            let board = shell.board.as_ref().map_or(Ok(()), BlackboardState::check);
+            let board = shell
+                .board
+                .as_ref()
+                .map_or(Ok(()), BlackboardState::check_invariants);
             board.map_err(|flaw| Breach::new("I9 artifacts", flaw))?;
         }
         if shell.lead.has_buffered_events() {

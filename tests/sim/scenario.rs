@@ -9,7 +9,7 @@ use anthill::bundles;
 use anthill_bundle::roles::Roles;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::job::budget::{Amount, BudgetLimits, Millis, Usd};
-use anthill_contracts::job::bundle::{Bundle, RoleRunner, RoleSpec, TEXT, role_of_tool};
+use anthill_contracts::job::bundle::{Bundle, RoleRunner, RoleSpec, TEXT, tool_role_name};
 use anthill_contracts::job::document::{DocumentKind, Encoding};
 use anthill_contracts::job::plan::{NodeKind, Plan, PlanCondition, PlanNode};
 use anthill_contracts::job::spec::{JobSpec, Shape};
@@ -59,7 +59,7 @@ pub(crate) fn roles() -> &'static Arc<Roles> {
             output: TEXT.to_owned(),
             ..RoleSpec::default()
         };
-        bundle.roles.insert(role_of_tool(RATES), Arc::new(caller));
+        bundle.roles.insert(tool_role_name(RATES), Arc::new(caller));
         let roles = Roles::new(Arc::new(bundle));
         Arc::new(roles.expect("a role without words makes no bundle unready"))
     })

@@ -202,7 +202,7 @@ impl SimStore {
 
     /// The answers that may go out.
     pub(crate) fn released(&mut self) -> Vec<Answer> {
-        self.gate.synced()
+        self.gate.release_synced()
     }
 
     /// Dies. Answers what became durable all the same, and who will never hear of it.
@@ -218,7 +218,12 @@ impl SimStore {
         self.head = self.durable_head;
         self.up = false;
         self.generation += 1;
-        let waiting = self.gate.failed().into_iter().map(|answer| answer.lead).collect();
+        let waiting = self
+            .gate
+            .release_failed()
+            .into_iter()
+            .map(|answer| answer.lead)
+            .collect();
         (writes, waiting)
     }
 

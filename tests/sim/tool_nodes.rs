@@ -179,7 +179,7 @@ impl Sim {
 
     /// The outcome of a call is the work of its node.
     fn hand_in(&mut self, no: AgentNo, text: &str) {
-        let step_id = self.caller(no).map(|caller| caller.machine.next_id());
+        let step_id = self.caller(no).map(|caller| caller.machine.next_step_id());
         if let (Some(agent), Some(step_id)) = (self.agents.get_mut(&no), step_id) {
             agent.answer = Some(Answer {
                 step_id,

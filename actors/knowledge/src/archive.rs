@@ -168,7 +168,7 @@ impl KnowledgeState {
         for fact in self.base.facts() {
             let is_signed = fact.origin().node == self.node || self.base.replica().proof(&fact).is_some();
             if archived.get(&fact.entry()) < Some(&(fact.stamp(), is_signed)) && !is_private(&fact) {
-                self.archive(&fact);
+                self.queue_for_archive(&fact);
                 self.archive_queue.is_announced = true;
             }
         }
@@ -218,13 +218,13 @@ impl KnowledgeState {
             let replica = self.base.replica();
             let is_own = fact.origin().node == self.node;
             if (is_own || replica.proof(fact).is_none()) && replica.contains(fact) {
-                self.archive(fact);
+                self.queue_for_archive(fact);
                 self.archive_queue.is_announced |= !is_own;
             }
         }
     }
 
-    fn archive(&mut self, fact: &Fact) {
+    fn queue_for_archive(&mut self, fact: &Fact) {
         let signed = (fact.clone(), self.base.replica().proof(fact).cloned());
         self.archive_queue
             .facts
@@ -254,7 +254,7 @@ impl KnowledgeState {
             self.archive_queue
                 .receipts
                 .push((receipt.job_id, persistence::receipt_row(receipt)));
-            self.archive_queue.expired_before = Timestamp(self.expired_before());
+            self.archive_queue.expired_before = Timestamp(self.receipt_expiry_cutoff());
         }
     }
 

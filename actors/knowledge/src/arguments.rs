@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::knowledge::{Embedder, KnowledgeStore};
-use anthill_signals::base::Builtin;
+use anthill_signals::base::BuiltinSignal;
 use anthill_signals::params::Params;
 
 use crate::archive::ArchiveClient;
@@ -20,7 +20,7 @@ pub struct KnowledgeArguments {
     /// A random node number, used if the store does not have one yet.
     pub node: u64,
     /// The built-in signals, which are available from the start.
-    pub builtins: Arc<[Builtin]>,
+    pub builtins: Arc<[BuiltinSignal]>,
     /// The tuning parameters of the knowledge base.
     pub params: Params,
     /// Groups that this node's tenants have joined.

@@ -53,7 +53,7 @@ impl BundleVersions {
 
     /// Records the contributor of a lesson. A lesson belongs to a version only if that version contributed it first and
     /// is its only contributor.
-    pub(super) fn record_contribution(
+    pub(super) fn record_contributor(
         &mut self,
         lesson: SignalId,
         by: Option<(Digest, u128)>,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ReceiptId, ScopePath, SignalId, TaskId, TenantId};
 use anthill_contracts::job::bundle::Bundle;
-use anthill_contracts::job::choice::{TrackRecord, signal_of};
+use anthill_contracts::job::choice::{TrackRecord, option_signal_id};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::knowledge::external::ExternalRecallStats;
 use anthill_contracts::knowledge::signal::{
@@ -18,7 +18,7 @@ use anthill_signals::base::{
     Contribution, ContributionResult, KnowledgeBase, KnowledgeInit, MergeReport, Revocation, RevocationResult,
 };
 use anthill_signals::choice::guard::Breaker;
-use anthill_signals::facts::codec::{SnapshotError, read_snapshot};
+use anthill_signals::facts::codec::{SnapshotError, decode_snapshot};
 use anthill_signals::facts::fact::TombstoneReason;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -156,7 +156,7 @@ impl KnowledgeHandle {
         options: &[String],
     ) -> Result<Vec<TrackRecord>, KnowledgeError> {
         let tenant = FactOrigin::tenant_number(tenant);
-        let options = options.iter().map(|name| signal_of(name)).collect();
+        let options = options.iter().map(|name| option_signal_id(name)).collect();
         self.call(|reply| KnowledgeMessage::GetRecords {
             options,
             scope,
@@ -229,7 +229,7 @@ impl KnowledgeHandle {
 
     /// Imports an exported snapshot. Returns once all its new facts are durable.
     pub async fn import(&self, snapshot: &[u8]) -> Result<MergeReport, KnowledgeError> {
-        let facts = read_snapshot(snapshot).map_err(|error| {
+        let facts = decode_snapshot(snapshot).map_err(|error| {
             let detail = error.to_string();
             match error {
                 SnapshotError::Newer { .. } => KnowledgeError::TooNew { detail },
@@ -241,7 +241,7 @@ impl KnowledgeHandle {
 
     /// Adds the prior lessons and strategies of a new job's bundle, as if a person in the job's tenant had
     /// contributed them. Signals that already exist are unaffected.
-    pub async fn learn_prior(
+    pub async fn add_bundle_priors(
         &self,
         spec: &JobSpec,
         bundle: &Bundle,
@@ -285,7 +285,7 @@ impl KnowledgeHandle {
 
     /// Subscribes to the card that describes this node to its peers. The card changes when a tenant is added,
     /// and has no node number until replication has started.
-    pub fn card(&self) -> watch::Receiver<PeerCard> {
+    pub fn subscribe_card(&self) -> watch::Receiver<PeerCard> {
         self.fleet.card.subscribe()
     }
 
@@ -297,7 +297,7 @@ impl KnowledgeHandle {
     }
 
     /// Returns the number of each peer's facts that this node lacks, based on the peer's last report.
-    pub fn lags(&self) -> BTreeMap<u64, u64> {
+    pub fn peer_lags(&self) -> BTreeMap<u64, u64> {
         self.fleet.lags.borrow().clone()
     }
 }

@@ -47,7 +47,7 @@ pub(super) async fn embed_task(embedder: &dyn Embedder, ask: &RecallRequest) -> 
 }
 
 pub(super) async fn embed_text(embedder: &dyn Embedder, tenant: &TenantId, text: &str) -> Option<Vector> {
-    let text = email::without_envelope(text);
+    let text = email::strip_envelope(text);
     if text.trim().is_empty() {
         return None;
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anthill_contracts::id::{JobId, SignalId, TenantId};
 use anthill_contracts::knowledge::signal::{FactOrigin, Receipt};
 use anthill_contracts::ports::knowledge::{ArchiveBatch, KnowledgeBatch, KnowledgeError, ReceiptRow};
-use anthill_signals::base::{ErasedSignals, ErasureFilter, KnowledgeBase, TaskErasures};
+use anthill_signals::base::{ErasedSignals, ErasureFilter, KnowledgeBase, TaskErasureMarkers};
 use anthill_signals::facts::fact::Fact;
 
 use super::archive::unavailable;
@@ -34,13 +34,16 @@ impl KnowledgeHandle {
     }
 
     /// Returns the jobs from which a lesson or task text is stored.
-    pub async fn teachers(&self) -> Result<BTreeSet<JobId>, KnowledgeError> {
+    pub async fn source_jobs(&self) -> Result<BTreeSet<JobId>, KnowledgeError> {
         self.with_base(|base, _| (base.source_jobs(), Vec::new())).await
     }
 
     /// Returns the signals that [`Self::erase`] would remove.
-    pub async fn taught_by(&self, teachers: ErasureFilter) -> Result<BTreeSet<SignalId>, KnowledgeError> {
-        self.with_base(move |base, _| (base.taught_by(&teachers), Vec::new()))
+    pub async fn erasable_signals(
+        &self,
+        teachers: ErasureFilter,
+    ) -> Result<BTreeSet<SignalId>, KnowledgeError> {
+        self.with_base(move |base, _| (base.signals_taught_by(&teachers), Vec::new()))
             .await
     }
 
@@ -58,17 +61,20 @@ impl KnowledgeHandle {
     }
 
     /// Returns the signals that were erased here or on a peer.
-    pub async fn erased(&self) -> Result<ErasedSignals, KnowledgeError> {
+    pub async fn erased_signals(&self) -> Result<ErasedSignals, KnowledgeError> {
         self.call(|reply| KnowledgeMessage::GetErased { reply }).await
     }
 
     /// Returns the markers of task erasures on this node and its peers, once the removal of those tasks is durable.
-    pub async fn task_erasures(&self) -> Result<TaskErasures, KnowledgeError> {
+    pub async fn task_erasures(&self) -> Result<TaskErasureMarkers, KnowledgeError> {
         self.with_base(|base, _| (base.task_erasures(), Vec::new())).await
     }
 
     /// Returns the job IDs of the external agents' recalls for which this node has a receipt or a lesson.
-    pub async fn recalls(&self, tenant: Option<&TenantId>) -> Result<BTreeSet<JobId>, KnowledgeError> {
+    pub async fn external_recall_jobs(
+        &self,
+        tenant: Option<&TenantId>,
+    ) -> Result<BTreeSet<JobId>, KnowledgeError> {
         let number = tenant.map(FactOrigin::tenant_number);
         let mut recalls = self
             .with_base(move |base, _| (base.external_source_jobs(number), Vec::new()))
@@ -90,8 +96,8 @@ impl KnowledgeHandle {
 
     /// Removes erased signals from this node's receipts, and deletes the receipts that `work` covers. In the
     /// archive, receipts that contain erased signals are deleted instead of edited.
-    pub async fn clear_receipts(&self, work: Option<&ErasureFilter>) -> Result<(), KnowledgeError> {
-        let erased = self.erased().await?;
+    pub async fn scrub_receipts(&self, work: Option<&ErasureFilter>) -> Result<(), KnowledgeError> {
+        let erased = self.erased_signals().await?;
         if erased.is_empty() && work.is_none() {
             return Ok(());
         }

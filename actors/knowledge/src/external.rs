@@ -115,7 +115,7 @@ impl KnowledgeHandle {
     }
 
     /// Handles a call on a receipt that this node or its cluster has stored. Returns when its effect is durable.
-    pub async fn use_receipt(&self, call: ReceiptCall) -> Result<ReceiptResult, KnowledgeError> {
+    pub async fn handle_receipt_call(&self, call: ReceiptCall) -> Result<ReceiptResult, KnowledgeError> {
         let is_visible = |found: &LoadedReceipt| {
             call.tenant
                 .as_ref()
@@ -228,7 +228,7 @@ impl KnowledgeState {
                 self.respond(recalled, reply, permit);
             }
             ExternalMessage::Call { call, found, reply } => {
-                let result = self.use_receipt(call, &found);
+                let result = self.handle_receipt_call(call, &found);
                 self.reply_when_durable(result, reply, permit);
             }
             ExternalMessage::Pin {
@@ -282,19 +282,19 @@ impl KnowledgeState {
         self.archive_receipt(&receipt);
         let evicted =
             self.open_receipts
-                .open(&receipt, self.arguments.params.open_receipts_max, &mut self.batch);
+                .insert(&receipt, self.arguments.params.open_receipts_max, &mut self.batch);
         self.delete_receipts(evicted);
         Ok(self.base.recall_response(&receipt, now))
     }
 
-    fn use_receipt(&mut self, call: ReceiptCall, loaded_receipt: &LoadedReceipt) -> ReceiptResult {
+    fn handle_receipt_call(&mut self, call: ReceiptCall, loaded_receipt: &LoadedReceipt) -> ReceiptResult {
         let receipt = &loaded_receipt.run.receipt;
         let recent = self.recent.receipts.get(&receipt.receipt_id);
         let is_counted = loaded_receipt.is_counted
             || recent.is_some_and(|(_, is_concluded)| *is_concluded)
             || self.cluster_verdict(receipt).is_some();
         let is_known = is_counted || loaded_receipt.is_foreign || self.open_receipts.contains(receipt);
-        if !is_known || receipt.at.0 < self.expired_before() {
+        if !is_known || receipt.at.0 < self.receipt_expiry_cutoff() {
             return ReceiptResult::NotFound;
         }
         if let Some(lesson) = find_unshown_lesson(&call.request, receipt) {
@@ -502,13 +502,15 @@ impl KnowledgeState {
     }
 
     /// Returns the time before which receipts have expired.
-    pub(super) fn expired_before(&self) -> u64 {
+    pub(super) fn receipt_expiry_cutoff(&self) -> u64 {
         self.now().saturating_sub(self.arguments.params.receipt_life_ms)
     }
 
     /// Deletes the open receipts that have expired.
     pub(super) fn expire_receipts(&mut self) {
-        let expired = self.open_receipts.expire(self.expired_before(), &mut self.batch);
+        let expired = self
+            .open_receipts
+            .expire(self.receipt_expiry_cutoff(), &mut self.batch);
         self.delete_receipts(expired);
     }
 

@@ -81,7 +81,7 @@ struct ProbeCall {
 
 impl ProbeCall {
     /// Records the call's result.
-    fn end(mut self, output: &ToolOutput) {
+    fn finish(mut self, output: &ToolOutput) {
         self.ok = output.ok;
         self.is_answered = !output.is_unknown;
     }
@@ -103,7 +103,7 @@ struct OutageObserver {
 
 impl OutageObserver {
     /// Records the call's result. An error response does not affect the tool's health.
-    fn end(self, output: &ToolOutput) {
+    fn finish(self, output: &ToolOutput) {
         let now = self.registry.now();
         let mut health = self
             .registry
@@ -154,7 +154,8 @@ impl Guards for GuardRegistry {
                 name: call.tool.clone(),
             });
         let tool = watch.as_ref().map(|watch| watch.tool);
-        let observer = watch.map(|watch| Box::new(|output: &ToolOutput| watch.end(output)) as CallObserver);
+        let observer =
+            watch.map(|watch| Box::new(|output: &ToolOutput| watch.finish(output)) as CallObserver);
         (self.evaluate(context, call, tool), observer)
     }
 }
@@ -185,7 +186,7 @@ impl GuardRegistry {
     ) -> GuardDecision {
         let setting = &context.setting;
         let tenant = FactOrigin::tenant_number(&setting.tenant);
-        let Some(book) = self.book(tenant) else {
+        let Some(book) = self.guard_book(tenant) else {
             let mut callers = self.callers.lock().unwrap_or_else(PoisonError::into_inner);
             if callers.len() < TENANTS_MAX {
                 callers.insert(tenant);
@@ -207,7 +208,7 @@ impl GuardRegistry {
             now,
         };
         let mut breakers = self.breakers.lock().unwrap_or_else(PoisonError::into_inner);
-        let verdict = book.verdict(&call, breakers.entry(tenant).or_default());
+        let verdict = book.decide(&call, breakers.entry(tenant).or_default());
         drop(breakers);
         if matches!(verdict, GuardVerdict::Block { .. } | GuardVerdict::Probe { .. }) {
             self.is_dirty.store(true, Ordering::Release);
@@ -243,7 +244,7 @@ impl GuardRegistry {
                     ok: false,
                     is_answered: false,
                 };
-                GuardDecision::Probe(Box::new(|output| probe.end(output)))
+                GuardDecision::Probe(Box::new(|output| probe.finish(output)))
             }
         }
     }
@@ -252,7 +253,7 @@ impl GuardRegistry {
     /// yet and must be now: guards learned elsewhere apply from the first call, even if this node has learned
     /// nothing for the tenant.
     pub fn register_tenant(&self, tenant: u128) -> bool {
-        if self.book(tenant).is_some() {
+        if self.guard_book(tenant).is_some() {
             return false;
         }
         let mut callers = self.callers.lock().unwrap_or_else(PoisonError::into_inner);
@@ -274,12 +275,12 @@ impl GuardRegistry {
         let tenants = first_tenants(known);
         drop(callers);
         for tenant in tenants {
-            self.replace(tenant, base.guards(tenant, self.mode_max, now));
+            self.replace_guards(tenant, base.guards(tenant, self.mode_max, now));
         }
     }
 
     /// Replaces a tenant's guards. Guards that remain keep their breaker state.
-    pub fn replace(&self, tenant: u128, book: GuardBook) {
+    pub fn replace_guards(&self, tenant: u128, book: GuardBook) {
         let mut breakers = self.breakers.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(breakers) = breakers.get_mut(&tenant) {
             breakers.retain_guards_in(&book);
@@ -291,7 +292,7 @@ impl GuardRegistry {
     }
 
     /// Returns a tenant's active guards.
-    pub fn book(&self, tenant: u128) -> Option<Arc<GuardBook>> {
+    pub fn guard_book(&self, tenant: u128) -> Option<Arc<GuardBook>> {
         let books = self.books.read().unwrap_or_else(PoisonError::into_inner);
         books.get(&tenant).cloned()
     }
@@ -304,7 +305,7 @@ impl GuardRegistry {
 
     /// Restores the breakers that an earlier process stored, without overwriting any that already exist. Probes that
     /// were in flight are discarded.
-    pub fn restore(&self, kept: impl IntoIterator<Item = ((u128, SignalId), Breaker)>) {
+    pub fn restore_breakers(&self, kept: impl IntoIterator<Item = ((u128, SignalId), Breaker)>) {
         let now = self.now();
         let mut heard = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
         let mut breakers = self.breakers.lock().unwrap_or_else(PoisonError::into_inner);
@@ -358,7 +359,7 @@ impl GuardRegistry {
 
     fn record_probe(&self, probe: &ProbeCall) {
         let now = self.now();
-        let book = self.book(probe.tenant);
+        let book = self.guard_book(probe.tenant);
         let mut breakers = self.breakers.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(breakers) = breakers.get_mut(&probe.tenant) else {
             return;

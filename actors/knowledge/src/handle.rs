@@ -30,7 +30,7 @@ pub(super) const CALL_TIME_MAX: Duration = Duration::from_secs(30);
 /// delays no run. Dropped facts are requested again.
 const PEER_MESSAGES_MAX: usize = 256;
 
-/// Maximum number of reports buffered for a reader of [`KnowledgeHandle::ended_runs`].
+/// Maximum number of reports buffered for a reader of [`KnowledgeHandle::subscribe_ended_runs`].
 const ENDED_RUNS_MAX: usize = 64;
 
 /// A handle to the knowledge actor. It stays valid when the actor restarts.

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ScopePath, SignalId, TenantId};
-use anthill_contracts::job::choice::{TrackRecord, option_of};
+use anthill_contracts::job::choice::{TrackRecord, chosen_signal_id};
 use anthill_contracts::knowledge::recall::{RecallRequest, RunReport, SnapshotRef};
 use anthill_contracts::knowledge::signal::{FactOrigin, Receipt, SignalBody};
 use anthill_contracts::ports::knowledge::{KnowledgeError, ReceiptRow};
@@ -67,7 +67,7 @@ mod verdicts;
 mod withdrawal;
 mod write_batch;
 
-pub use anthill_signals::base::Builtin;
+pub use anthill_signals::base::BuiltinSignal;
 pub use anthill_signals::params::Params;
 pub use archive::{ArchiveClient, archive_store};
 pub use arguments::KnowledgeArguments;
@@ -258,7 +258,7 @@ impl Actor for KnowledgeActor {
         let upgraded = state.base.upgrade_conventions(state.now());
         state.persist_and_replicate(&upgraded);
         state.overruled.runs.extend(state.base.revised_elsewhere());
-        state.read_overruled();
+        state.load_overruled_runs();
         state.embed_backlog().await;
         state.flush();
         state.start_ticker();
@@ -281,7 +281,7 @@ impl Actor for KnowledgeActor {
             return Err("the fact archive did not accept a batch".into());
         }
         while state.tasks.try_join_next().is_some() {}
-        state.read_overruled();
+        state.load_overruled_runs();
         state.report_outages();
         state.persist_breakers();
         state.flush();
@@ -320,7 +320,7 @@ impl KnowledgeState {
             }
         }
         if let Some(service) = &arguments.guards {
-            service.restore(breakers.clone());
+            service.restore_breakers(breakers.clone());
         }
         let node = node.unwrap_or_else(|| NodeRow::new(arguments.node, now));
         let opening = KnowledgeInit {
@@ -488,7 +488,7 @@ impl KnowledgeState {
         let myself = self.myself.clone();
         let archive = self.arguments.archive.clone();
         self.tasks.spawn(async move {
-            let found = match request.drop_counted(archive.as_ref()).await {
+            let found = match request.drop_counted_outcomes(archive.as_ref()).await {
                 Ok(()) => store.receipt(id).await,
                 Err(error) => Err(error),
             };
@@ -561,7 +561,7 @@ impl KnowledgeState {
         self.persist_and_replicate(&enlisted);
         self.ensure_tenant_guards(&ask.tenant);
         let receipt = match (ask.cut, self.snapshots.get(&ask.job_id)) {
-            (None, _) => self.base.recall_with(ask, vector, now),
+            (None, _) => self.base.recall_with_vector(ask, vector, now),
             (Some(cut), Some(snapshot)) if snapshot.cut == cut => {
                 self.base.recall_at(snapshot, ask, vector, now)
             }
@@ -575,7 +575,7 @@ impl KnowledgeState {
     fn issue_receipt(&mut self, receipt: &Receipt) {
         run_request::log_model_choice(receipt);
         metrics::record_recall(receipt);
-        self.batch.issue(persistence::receipt_row(receipt));
+        self.batch.add_receipt(persistence::receipt_row(receipt));
         self.recent.put(receipt.clone(), false);
     }
 
@@ -585,7 +585,7 @@ impl KnowledgeState {
         used: Option<Vec<SignalId>>,
     ) -> Result<(), KnowledgeError> {
         let id = conclusion.receipt.receipt_id;
-        if option_of(&conclusion.receipt).is_some() {
+        if chosen_signal_id(&conclusion.receipt).is_some() {
             // The receipt of a choice is derived from the job's journal.
             conclusion.receipt.at = conclusion.at;
             self.adopt_receipt(&conclusion.receipt);
@@ -618,8 +618,8 @@ impl KnowledgeState {
         metrics::record_conclusion(&concluded);
         let mut row = ConclusionRow::new(&conclusion, &concluded, now);
         row.used = used;
-        self.batch.conclude(id, persistence::encode(&row));
-        self.recent.conclude(id, row);
+        self.batch.add_conclusion(id, persistence::encode(&row));
+        self.recent.put_conclusion(id, row);
         if !conclusion.outcomes.is_empty() {
             self.archive_outcome((conclusion.receipt.job_id, id));
         }
@@ -630,7 +630,7 @@ impl KnowledgeState {
     /// Stores a receipt that was not issued here, unless it is already cached.
     fn adopt_receipt(&mut self, receipt: &Receipt) {
         if !self.recent.receipts.contains_key(&receipt.receipt_id) {
-            self.batch.issue(persistence::receipt_row(receipt));
+            self.batch.add_receipt(persistence::receipt_row(receipt));
             self.recent.put(receipt.clone(), false);
         }
     }
@@ -646,7 +646,7 @@ impl KnowledgeState {
         match taken {
             Ok(contributed) => {
                 let by = version.map(|version| (version, contribution.tenant));
-                self.bundle_versions.record_contribution(
+                self.bundle_versions.record_contributor(
                     contributed.signal,
                     by,
                     contributed.is_new,
@@ -751,7 +751,7 @@ impl KnowledgeState {
             exchange.send(messages);
         }
         if is_round {
-            self.drop_unloaded();
+            self.delete_unloaded_rows();
             self.schedule_round();
         }
     }
@@ -871,7 +871,7 @@ impl KnowledgeState {
     fn rewrite_all_facts(&mut self) {
         let facts = self.base.facts();
         self.persist_and_replicate(&facts);
-        self.drop_unloaded();
+        self.delete_unloaded_rows();
         tracing::info!(facts = facts.len(), "migrated knowledge from an older version");
     }
 
@@ -886,17 +886,17 @@ impl KnowledgeState {
     }
 
     /// Deletes the rows of facts that the base has removed.
-    fn drop_removed(&mut self) {
+    fn delete_removed_rows(&mut self) {
         let mut removed = self.base.take_removed();
         removed.retain(|fact| self.base.replica().fact(fact.entry()).is_none());
         if !removed.is_empty() {
             self.unloaded.extend(removed.iter().map(codec::row_key));
-            self.drop_unloaded();
+            self.delete_unloaded_rows();
             self.archive_removal(removed);
         }
     }
 
-    fn drop_unloaded(&mut self) {
+    fn delete_unloaded_rows(&mut self) {
         for key in std::mem::take(&mut self.unloaded) {
             self.batch.put(persistence::proof_key(&key), None);
             self.batch.put(key, None);
@@ -917,7 +917,7 @@ impl KnowledgeState {
 
     /// Starts writing the pending batch, unless a write is in flight.
     fn flush(&mut self) {
-        self.drop_removed();
+        self.delete_removed_rows();
         self.persist_undo_log();
         let Some((batch, waiters)) = self.batch.start_write() else {
             return;

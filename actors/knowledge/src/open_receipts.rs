@@ -56,13 +56,13 @@ impl OpenReceipts {
     }
 
     /// Adds a receipt. Evicts and returns its holder's oldest receipts beyond `open_max`.
-    pub(super) fn open(
+    pub(super) fn insert(
         &mut self,
         receipt: &Receipt,
         open_max: usize,
         ledger: &mut WriteBatch,
     ) -> Vec<ReceiptId> {
-        let (holder, issued) = entry_of(receipt);
+        let (holder, issued) = holder_and_entry(receipt);
         self.update_totals(receipt, ledger, |arm| arm.issued += 1);
         let open = self.by_holder.entry(holder).or_default();
         open.insert(issued);
@@ -71,7 +71,7 @@ impl OpenReceipts {
     }
 
     pub(super) fn contains(&self, receipt: &Receipt) -> bool {
-        let (holder, issued) = entry_of(receipt);
+        let (holder, issued) = holder_and_entry(receipt);
         self.by_holder
             .get(&holder)
             .is_some_and(|open| open.contains(&issued))
@@ -79,7 +79,7 @@ impl OpenReceipts {
 
     /// Removes a receipt and counts it as reported, if it is open.
     pub(super) fn close(&mut self, receipt: &Receipt, cost_micro: Option<u64>, ledger: &mut WriteBatch) {
-        let (holder, issued) = entry_of(receipt);
+        let (holder, issued) = holder_and_entry(receipt);
         if self
             .by_holder
             .get_mut(&holder)
@@ -139,7 +139,7 @@ fn drop_oldest(
     dropped
 }
 
-fn entry_of(receipt: &Receipt) -> (HolderHash, OpenEntry) {
+fn holder_and_entry(receipt: &Receipt) -> (HolderHash, OpenEntry) {
     let caller = receipt.external.as_ref().map_or("", |run| &run.caller);
     let digest = Digest::of_parts([receipt.tenant.as_str(), caller].map(str::as_bytes));
     let holder = digest.as_bytes().first_chunk().expect("a digest has 32 bytes");

@@ -44,7 +44,7 @@ impl PeerRequestHandler for KnowledgeHandle {
             match question {
                 PeerQuestion::Exposed { signals } => count_exposures(self, signals).await,
                 PeerQuestion::Receipt(call) => {
-                    let result = self.use_receipt(call).await;
+                    let result = self.handle_receipt_call(call).await;
                     result.map(PeerAnswer::Receipt).map_err(|error| error.to_string())
                 }
             }

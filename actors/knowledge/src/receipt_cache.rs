@@ -28,7 +28,7 @@ impl ReceiptCache {
         self.conclusions.get(&id).map(|(row, _)| row)
     }
 
-    pub(super) fn conclude(&mut self, id: ReceiptId, row: ConclusionRow) {
+    pub(super) fn put_conclusion(&mut self, id: ReceiptId, row: ConclusionRow) {
         if let Some((_, is_concluded)) = self.receipts.get_mut(&id) {
             *is_concluded = true;
         }

@@ -34,7 +34,7 @@ impl RunRequest {
 
     /// Clears the run's outcomes if a node of the cluster has already counted them, so that the conclusion only closes
     /// the receipt.
-    pub(super) async fn drop_counted(
+    pub(super) async fn drop_counted_outcomes(
         &mut self,
         archive: Option<&ArchiveClient>,
     ) -> Result<(), KnowledgeError> {

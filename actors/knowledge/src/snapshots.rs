@@ -35,7 +35,7 @@ impl KnowledgeState {
         self.base.history().restore(stored.records);
         let mut jobs = Vec::new();
         let mut readable = Vec::new();
-        for (cut, readers, facts) in legacy::open(&stored.copy_readers, &stored.copies) {
+        for (cut, readers, facts) in legacy::decode_copies(&stored.copy_readers, &stored.copies) {
             match facts {
                 Ok(facts) => {
                     jobs.push(readers);

@@ -36,8 +36,8 @@ mod signed;
 
 const SCHEMA: &str = "extract_strategy";
 
-pub(super) fn builtin(name: &str) -> Builtin {
-    Builtin {
+pub(super) fn builtin(name: &str) -> BuiltinSignal {
+    BuiltinSignal {
         scope: "read".parse().expect("a scope"),
         polarity: Polarity::Do,
         body: SignalBody::Action {
@@ -51,7 +51,7 @@ pub(super) fn builtin(name: &str) -> Builtin {
 }
 
 /// A knowledge that holds this from the start, and has learned nothing.
-pub(super) fn base(builtins: Vec<Builtin>) -> KnowledgeBase {
+pub(super) fn base(builtins: Vec<BuiltinSignal>) -> KnowledgeBase {
     KnowledgeBase::open(KnowledgeInit {
         facts: Vec::new(),
         node: 1,
@@ -367,7 +367,7 @@ async fn node_number_and_counter_survive_a_restart() {
         .conclude(conclusion(&receipt))
         .await
         .expect("it is durable");
-    let facts = |snapshot: &[u8]| codec::read_snapshot(snapshot).expect("it is whole");
+    let facts = |snapshot: &[u8]| codec::decode_snapshot(snapshot).expect("it is whole");
     let after = snapshot(&store).await;
     let stamps: BTreeSet<_> = facts(&before).iter().map(Fact::stamp).collect();
     let (old, new): (Vec<_>, Vec<_>) = facts(&after)
@@ -634,7 +634,7 @@ async fn an_unreported_receipt_expires() {
             caller: "key".to_owned(),
             request,
         };
-        let result = handle.use_receipt(call).await.expect("a result");
+        let result = handle.handle_receipt_call(call).await.expect("a result");
         assert_eq!(matches!(result, ReceiptResult::NotFound), has_expired);
     }
 }
@@ -645,7 +645,7 @@ async fn check_metrics_with(base: &KnowledgeBase) {
     let store = Arc::new(MemoryKnowledge::default());
     let voted = Fact::ScopeCell {
         origin: FactOrigin { tenant: 1, node: 1 },
-        scope: ScopeId::of(&"read".parse().expect("a scope")),
+        scope: ScopeId::from_path(&"read".parse().expect("a scope")),
         cell: ScopeCell {
             stamp: Stamp { inc: 1, seq: 1 },
             at: SystemClock::new().now().0,

@@ -64,7 +64,7 @@ impl KnowledgeHandle {
     }
 
     /// Subscribes to the reports of job runs that finish from now on. A slow reader misses some.
-    pub fn ended_runs(&self) -> broadcast::Receiver<RunReport> {
+    pub fn subscribe_ended_runs(&self) -> broadcast::Receiver<RunReport> {
         self.ended.subscribe()
     }
 

@@ -220,7 +220,7 @@ impl KnowledgeState {
             VerdictMessage::OverruledRead { runs } => {
                 self.overruled.is_reading = false;
                 for run in &runs {
-                    self.yield_to_cluster(run);
+                    self.retract_if_overruled(run);
                 }
             }
         }
@@ -321,7 +321,7 @@ impl KnowledgeState {
     }
 
     /// Loads the next batch of overruled runs in the background. An unreadable run is retried at the next start.
-    pub(super) fn read_overruled(&mut self) {
+    pub(super) fn load_overruled_runs(&mut self) {
         if self.overruled.is_reading || self.overruled.runs.is_empty() {
             return;
         }
@@ -355,7 +355,7 @@ impl KnowledgeState {
     }
 
     /// Retracts this node's credit and lesson if another node's verdict wins.
-    fn yield_to_cluster(&mut self, run: &StoredRun) {
+    fn retract_if_overruled(&mut self, run: &StoredRun) {
         let holding = self.cluster_verdict(&run.receipt);
         let Some(holding) = holding.filter(|verdict| verdict.node != self.node) else {
             return;
@@ -463,8 +463,8 @@ impl KnowledgeState {
 
     pub(super) fn store_revision(&mut self, id: ReceiptId, row: ConclusionRow) {
         if self.recent.conclusion(id) != Some(&row) {
-            self.batch.revise(id, persistence::encode(&row));
-            self.recent.conclude(id, row);
+            self.batch.replace_conclusion(id, persistence::encode(&row));
+            self.recent.put_conclusion(id, row);
         }
     }
 }

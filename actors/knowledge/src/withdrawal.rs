@@ -76,11 +76,11 @@ impl KnowledgeHandle {
                     continue;
                 };
                 // A person's correction stays valid regardless of which version made the mistake.
-                retraction.spare(verdict.and_then(|verdict| verdict.lesson).as_slice());
+                retraction.exempt(verdict.and_then(|verdict| verdict.lesson).as_slice());
                 if taught.version == Some(version) {
                     runs.push((taught.at, row.receipt_id));
                 } else {
-                    retraction.spare(&taught.lessons);
+                    retraction.exempt(&taught.lessons);
                 }
             }
         }
@@ -111,7 +111,7 @@ impl KnowledgeState {
                 let is_done = self.bundle_versions.is_unlearned(version);
                 self.bundle_versions.withdraw(version, is_done, &mut self.batch);
                 self.reply_when_durable(
-                    (!is_done).then(|| Box::new(self.base.retraction())),
+                    (!is_done).then(|| Box::new(self.base.new_retraction())),
                     reply,
                     permit,
                 );

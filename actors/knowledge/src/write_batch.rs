@@ -30,17 +30,17 @@ impl WriteBatch {
     }
 
     /// Queues a newly issued receipt.
-    pub(super) fn issue(&mut self, row: ReceiptRow) {
+    pub(super) fn add_receipt(&mut self, row: ReceiptRow) {
         self.issued.push(row);
     }
 
     /// Queues the conclusion of a receipt's run.
-    pub(super) fn conclude(&mut self, receipt_id: ReceiptId, conclusion: Vec<u8>) {
+    pub(super) fn add_conclusion(&mut self, receipt_id: ReceiptId, conclusion: Vec<u8>) {
         self.concluded.push((receipt_id, conclusion));
     }
 
     /// Queues a conclusion that replaces the stored one.
-    pub(super) fn revise(&mut self, receipt_id: ReceiptId, conclusion: Vec<u8>) {
+    pub(super) fn replace_conclusion(&mut self, receipt_id: ReceiptId, conclusion: Vec<u8>) {
         self.revised.push((receipt_id, conclusion));
     }
 

@@ -72,12 +72,12 @@ struct ObjectScanner {
 
 /// Finds the candidate objects in `text`.
 pub fn objects(text: &str) -> CandidateObjects {
-    search(text).0
+    scan_objects(text).0
 }
 
 /// Like [`objects`], but also returns the number of trailing objects that form a list, being separated only
 /// by whitespace and commas.
-pub(super) fn search(text: &str) -> (CandidateObjects, usize) {
+pub(super) fn scan_objects(text: &str) -> (CandidateObjects, usize) {
     let mut search = ObjectScanner::default();
     let bytes = text.as_bytes();
     let mut position = 0;

@@ -153,7 +153,7 @@ fn lessons_are_stripped_from_the_output() {
 #[test]
 fn lessons_are_parsed_separately() {
     fn lessons_of(text: &str) -> Vec<String> {
-        let bodies = lessons(text).into_iter().map(|lesson| match lesson.body {
+        let bodies = parse_lessons(text).into_iter().map(|lesson| match lesson.body {
             SignalBody::Text { text } => format!("{} {text}", lesson.polarity.as_str()),
             SignalBody::Action { .. } => panic!("an agent hands in words"),
         });

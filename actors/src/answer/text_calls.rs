@@ -75,10 +75,14 @@ const LITERAL_BYTES_MAX: usize = 4096;
 const VIOLATION_PREFIX: &str = "Your tool call was written as text, so nothing ran. ";
 
 /// Returns a violation if the reply is a call of one of `tools`, written as text.
-pub(crate) fn violation(text: &str, tools: &[ToolSpec], contract: Option<&Contract>) -> Option<Violation> {
+pub(crate) fn text_call_violation(
+    text: &str,
+    tools: &[ToolSpec],
+    contract: Option<&Contract>,
+) -> Option<Violation> {
     let value = || super::parse_answer(text, contract.filter(|_| !tools.is_empty())?).ok();
     // A call must not become the JSON output, regardless of the surrounding prose.
-    let tool = find(text, tools).or_else(|| called_tool(&value()?, tools))?;
+    let tool = find_called_tool(text, tools).or_else(|| called_tool(&value()?, tools))?;
     // A role's contract may have the shape of a call, in which case such an object is a valid answer.
     let is_answer = contract.zip(value()).is_some_and(|(contract, value)| {
         let mut keys = value.as_object().into_iter().flat_map(Map::keys);
@@ -94,7 +98,7 @@ pub(crate) fn violation(text: &str, tools: &[ToolSpec], contract: Option<&Contra
 }
 
 /// Converts a violation about a call written as text into a task failure. Returns `None` for any other violation.
-pub(crate) fn failure(violation: &Violation) -> Option<AgentFailure> {
+pub(crate) fn violation_to_failure(violation: &Violation) -> Option<AgentFailure> {
     let tool = violation
         .detail
         .strip_prefix(VIOLATION_PREFIX)?
@@ -112,7 +116,7 @@ pub(crate) fn failure(violation: &Violation) -> Option<AgentFailure> {
 
 /// Returns the tool that a reply tries to call. A call counts if a template marker introduces it, if it is the whole
 /// reply, if it ends a reply that announces it, or if it is on separate lines and is not merely being discussed.
-pub fn find<'a>(text: &str, tools: &'a [ToolSpec]) -> Option<&'a str> {
+pub fn find_called_tool<'a>(text: &str, tools: &'a [ToolSpec]) -> Option<&'a str> {
     // Reasoning never starts with a call, so if the text does, ignore any marker that ends reasoning.
     let starts_with_call = call_at(text.trim_start(), tools, &|| true).0.is_some();
     let text = if starts_with_call {
@@ -267,7 +271,7 @@ fn announced_tool<'a>(object: &str, before: &str, tools: &'a [ToolSpec]) -> Opti
         let start = before.rfind(&tool.name.to_ascii_lowercase());
         start.is_some_and(|start| is_announced(&before[..start + tool.name.len()]))
             || start.is_some() && before.trim_end().ends_with("action input:")
-            || has_several && (tool.name == DELEGATE || announces(last_prose_line(before)))
+            || has_several && (tool.name == DELEGATE || announces_action(last_prose_line(before)))
     };
     tools
         .iter()
@@ -310,8 +314,8 @@ fn is_discussed(before: &str, call: &str, after: &str) -> bool {
     let introduction = last_prose_line(before);
     if !call.starts_with('{') {
         // Code in an answer may call an unrelated function that has a tool's name.
-        return is_in_code(before) && !(announces(introduction) && is_blank(after))
-            || !introduction.is_empty() && !announces(introduction);
+        return is_in_code(before) && !(announces_action(introduction) && is_blank(after))
+            || !introduction.is_empty() && !announces_action(introduction);
     }
     let prose = if introduction.is_empty() && is_in_code(before)
         || introduction.starts_with('#') && !is_blank(after)
@@ -321,7 +325,7 @@ fn is_discussed(before: &str, call: &str, after: &str) -> bool {
         introduction
     }
     .to_lowercase();
-    !announces(introduction)
+    !announces_action(introduction)
         && prose
             .split(|letter: char| !letter.is_alphabetic())
             .any(|word| DISCUSSION_WORDS.split(' ').any(|cue| cue == word))
@@ -331,7 +335,7 @@ fn last_prose_line(text: &str) -> &str {
     text.lines().rfind(|line| !is_blank(line)).unwrap_or_default()
 }
 
-fn announces(prose: &str) -> bool {
+fn announces_action(prose: &str) -> bool {
     (prose.trim_start().starts_with("calling ") || ANNOUNCEMENTS.iter().any(|phrase| prose.contains(phrase)))
         && !prose.contains("an example")
         && !prose.contains("explain")
@@ -340,7 +344,7 @@ fn announces(prose: &str) -> bool {
 /// Whether the last sentence of a text announces an action.
 fn is_announced(before: &str) -> bool {
     let line = last_prose_line(before).trim_end();
-    announces(line.rsplit(". ").next().unwrap_or(line))
+    announces_action(line.rsplit(". ").next().unwrap_or(line))
 }
 
 #[cfg(test)]

@@ -131,7 +131,7 @@ impl BlackboardState {
 
     /// Checks that every artifact's versions are numbered without gaps and that each references its predecessor's
     /// content.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check_invariants(&self) -> Result<(), String> {
         for (artifact_id, chain) in &self.chains {
             let mut parent: Option<Digest> = None;
             for (position, version) in chain.recorded.iter().enumerate() {

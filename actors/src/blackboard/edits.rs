@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anthill_bundle::contract::Contract;
-use anthill_contracts::job::artifact::body_of;
+use anthill_contracts::job::artifact::encode_body;
 use serde_json::{Value, json};
 
 /// Maximum size of an artifact that is edited through tools.
@@ -57,7 +57,7 @@ impl ArtifactText<'_> {
     }
 
     /// Returns the text with `entry` appended as a line or, for a JSON artifact, as a list item.
-    pub fn appended(&self, entry: &Value, list: Option<&str>) -> Result<String, String> {
+    pub fn with_entry(&self, entry: &Value, list: Option<&str>) -> Result<String, String> {
         let entry = &*entry.as_str().map_or_else(|| entry.to_string(), str::to_owned);
         if entry.trim().is_empty() {
             return Err("invalid `text`: it is empty".to_owned());
@@ -73,7 +73,7 @@ impl ArtifactText<'_> {
             return self.validate([self.text, line_end(self.text), entry, line_end(entry)].concat());
         };
         let mut document = if self.text.is_empty() {
-            empty_lists(schema)
+            empty_document(schema)
         } else {
             parse_json(self.text)?
         };
@@ -83,7 +83,7 @@ impl ArtifactText<'_> {
         let pointer = match (&document, field) {
             (Value::Array(_), _) => String::new(),
             (_, Some(field)) => format!("/{field}"),
-            (document, None) => only_list(document).unwrap_or_default(),
+            (document, None) => sole_list_pointer(document).unwrap_or_default(),
         };
         let with = |mut document: Value, entry: Value| {
             let list = document.pointer_mut(&pointer).and_then(Value::as_array_mut);
@@ -94,7 +94,7 @@ impl ArtifactText<'_> {
                 )
             })?
             .push(entry);
-            self.validate(String::from_utf8_lossy(&body_of(&document)).into_owned())
+            self.validate(String::from_utf8_lossy(&encode_body(&document)).into_owned())
         };
         // Text such as `42` may parse as JSON by accident, so also try it as a string.
         match serde_json::from_str(entry) {
@@ -107,7 +107,7 @@ impl ArtifactText<'_> {
     }
 
     /// Returns the text with the only occurrence of `old` replaced by `new`. Fails unless `version` is the newest.
-    pub fn edited(&self, version: u32, old: &str, new: &str) -> Result<String, String> {
+    pub fn with_edit(&self, version: u32, old: &str, new: &str) -> Result<String, String> {
         let problem = match (self.text.find(old), self.text.rfind(old)) {
             _ if version != self.version => format!("version {version} is not the current one"),
             (None, _) => "`old` does not occur".to_owned(),
@@ -144,7 +144,7 @@ fn parse_json(text: &str) -> Result<Value, String> {
 }
 
 /// Returns the initial document of a new artifact, in which every list is empty.
-fn empty_lists(schema: &Value) -> Value {
+fn empty_document(schema: &Value) -> Value {
     let Some(fields) = schema["properties"].as_object() else {
         return json!([]);
     };
@@ -152,7 +152,7 @@ fn empty_lists(schema: &Value) -> Value {
     lists.map(|(name, _)| (name, json!([]))).collect()
 }
 
-fn only_list(document: &Value) -> Option<String> {
+fn sole_list_pointer(document: &Value) -> Option<String> {
     let mut lists = document.as_object()?.iter().filter(|(_, value)| value.is_array());
     let (name, _) = lists.next()?;
     lists.next().is_none().then(|| format!("/{name}"))

@@ -125,7 +125,7 @@ fn appending_is_limited_to_four_mebibytes() {
         schema: None,
     };
     assert_eq!(
-        ["b", "bb"].map(|line| artifact.appended(&line.into(), None).is_ok()),
+        ["b", "bb"].map(|line| artifact.with_entry(&line.into(), None).is_ok()),
         [true, false]
     );
 }

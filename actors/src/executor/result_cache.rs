@@ -50,11 +50,11 @@ impl ToolResultCache {
         };
         match self.results.entry(key).or_try_insert_with(calling).await {
             Ok(entry) => {
-                metrics::tool_cache(if entry.is_fresh() { "miss" } else { "hit" });
+                metrics::record_cache_lookup(if entry.is_fresh() { "miss" } else { "hit" });
                 ToolOutput::clone(entry.value())
             }
             Err(failure) => {
-                metrics::tool_cache("miss");
+                metrics::record_cache_lookup("miss");
                 ToolOutput::clone(&failure)
             }
         }
@@ -63,7 +63,7 @@ impl ToolResultCache {
 
 /// Returns the cache key of a call, or `None` unless it calls a pure bundle tool. Also normalizes the arguments in
 /// place, because one run serves all equivalent calls.
-pub(super) fn key(context: &ToolContext, call: &mut ToolCall) -> Option<Digest> {
+pub(super) fn cache_key(context: &ToolContext, call: &mut ToolCall) -> Option<Digest> {
     let tool = context.own.tools.get(&call.tool)?;
     let address = (tool.effect == EffectClass::Pure).then(|| tool.address(&call.tool, &context.own.files))?;
     normalize_numbers(&mut call.args);

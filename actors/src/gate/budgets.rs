@@ -24,7 +24,7 @@ use anthill_contracts::job::budget::Amount;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::model::WorstCase;
 use anthill_contracts::ports::operations::PeriodLimits;
-use anthill_contracts::ports::store::{Costs, JobRow, Store, StoreError};
+use anthill_contracts::ports::store::{JobRow, ModelCosts, Store, StoreError};
 use anthill_scheduling::periods::{Period, PeriodSpending, Shortage, ShortageCause};
 use tokio::sync::{Notify, OnceCell};
 
@@ -60,7 +60,7 @@ pub struct SpendingStatement {
 }
 
 impl SpendingStatement {
-    fn of(account: &mut SpendingAccount, budget: &PeriodLimits, now: Timestamp) -> Self {
+    fn from_account(account: &mut SpendingAccount, budget: &PeriodLimits, now: Timestamp) -> Self {
         let [hour, today, month] = Period::ALL.map(|period| account.spending.spent(period, now));
         Self {
             hour,
@@ -101,13 +101,13 @@ struct SpendingAccount {
 }
 
 impl SpendingAccount {
-    fn add(&mut self, period: Period, now: Timestamp, costs: Costs) {
+    fn add(&mut self, period: Period, now: Timestamp, costs: ModelCosts) {
         self.spending
             .add_spent(period, now, costs.known.plus(costs.unknown));
         self.unknown.add_spent(period, now, costs.unknown);
     }
 
-    fn settle(&mut self, reserved: Amount, costs: Costs, now: Timestamp) {
+    fn settle(&mut self, reserved: Amount, costs: ModelCosts, now: Timestamp) {
         self.spending
             .settle(reserved, costs.known.plus(costs.unknown), now);
         self.unknown.settle(Amount::ZERO, costs.unknown, now);
@@ -131,7 +131,7 @@ impl TenantBudgets {
     }
 
     /// Shares the budgets with the other nodes of a cluster. Call this before [`Self::open`], and run [`Self::run_chunk_exchange`].
-    pub fn share(&self, store: SharedStore) {
+    pub fn share_with_cluster(&self, store: SharedStore) {
         let budgets = lock(&self.budgets).clone();
         self.chunks
             .get_or_init(|| Chunks::new(store, budgets, Arc::clone(&self.clock)));
@@ -172,8 +172,8 @@ impl TenantBudgets {
         model: &ModelName,
         worst: WorstCase,
     ) -> Result<BudgetReservation<'a>, Box<Blocker>> {
-        let price = checked_cost(model, worst, &self.budgets_of(tenant));
-        let amount = price.inspect_err(|_| metrics::refused_action(tenant, "quota"))?;
+        let price = checked_cost(model, worst, &self.limits_for(tenant));
+        let amount = price.inspect_err(|_| metrics::record_refused_action(tenant, "quota"))?;
         let worst = WorstCase { amount, ..worst };
         let reserved = if let Some(chunks) = self.chunks.get() {
             chunks.reserve(tenant, worst).await
@@ -184,14 +184,14 @@ impl TenantBudgets {
             self.wait_for_budget(sums, tenant, worst).await
         };
         let reserved = reserved.map_err(|(rejection, most)| {
-            metrics::refused_action(tenant, "quota");
+            metrics::record_refused_action(tenant, "quota");
             Box::new(budget_blocker(rejection, most))
         })?;
         Ok(BudgetReservation {
             budgets: self,
             tenant,
             reserved,
-            costs: Costs::default(),
+            costs: ModelCosts::default(),
         })
     }
 
@@ -201,14 +201,14 @@ impl TenantBudgets {
         let Some(Blocker::Budget(met)) = job.obstacle.as_deref() else {
             return false;
         };
-        let [common, own] = self.budgets_of(&job.tenant);
+        let [common, own] = self.limits_for(&job.tenant);
         let budget = if met.whose.is_some() { own } else { common };
         let is_same = met.period.limits(&budget).get(met.dimension) == Some(met.limit);
         is_same && met.until.is_none_or(|until| self.clock.now() < until)
     }
 
     /// Releases a call's reservation and charges its actual cost.
-    fn settle(&self, tenant: &TenantId, reserved: Amount, costs: Costs) {
+    fn settle(&self, tenant: &TenantId, reserved: Amount, costs: ModelCosts) {
         if let Some(chunks) = self.chunks.get() {
             return chunks.settle(tenant, reserved, costs.known.plus(costs.unknown));
         }
@@ -239,7 +239,7 @@ impl TenantBudgets {
         &self,
     ) -> Result<(SpendingStatement, BTreeMap<TenantId, SpendingStatement>), StoreError> {
         let sums = match self.chunks.get() {
-            Some(chunks) => &self.read(&*chunks.store.journals).await?,
+            Some(chunks) => &self.load_totals(&*chunks.store.journals).await?,
             None => self.totals().await?,
         };
         let budgets = lock(&self.budgets).clone();
@@ -252,10 +252,13 @@ impl TenantBudgets {
         for (tenant, account) in &mut sums.tenants {
             if !account.spending.spent(Period::Month, now).is_zero() {
                 let statement = found.entry(tenant.clone()).or_default();
-                *statement = SpendingStatement::of(account, &statement.budget, now);
+                *statement = SpendingStatement::from_account(account, &statement.budget, now);
             }
         }
-        Ok((SpendingStatement::of(&mut sums.all, &budgets.all, now), found))
+        Ok((
+            SpendingStatement::from_account(&mut sums.all, &budgets.all, now),
+            found,
+        ))
     }
 
     /// Whether any budget has a limit.
@@ -276,7 +279,7 @@ impl TenantBudgets {
         loop {
             // Register before checking, so that a release after the check is not missed.
             let freed = self.freed.notified();
-            let most = self.fit(sums, tenant, worst);
+            let most = self.fit_to_budgets(sums, tenant, worst);
             match self.try_reserve(sums, tenant, most) {
                 Ok(()) => return Ok(most),
                 Err((shortage, _)) if shortage.cause == ShortageCause::Reserved => freed.await,
@@ -288,10 +291,12 @@ impl TenantBudgets {
     /// Returns the totals, loading them on first use. No call is made before they are loaded, so each call is
     /// counted exactly once: from the journals or in memory.
     async fn totals(&self) -> Result<&Mutex<SpendingTotals>, StoreError> {
-        self.totals.get_or_try_init(|| self.read(&*self.store)).await
+        self.totals
+            .get_or_try_init(|| self.load_totals(&*self.store))
+            .await
     }
 
-    async fn read(&self, store: &dyn Store) -> Result<Mutex<SpendingTotals>, StoreError> {
+    async fn load_totals(&self, store: &dyn Store) -> Result<Mutex<SpendingTotals>, StoreError> {
         let mut sums = SpendingTotals::default();
         let now = self.clock.now();
         for period in Period::ALL {
@@ -304,23 +309,23 @@ impl TenantBudgets {
     }
 
     /// Returns the combined limits and the tenant's own.
-    fn budgets_of(&self, tenant: &TenantId) -> [PeriodLimits; 2] {
+    fn limits_for(&self, tenant: &TenantId) -> [PeriodLimits; 2] {
         let budgets = lock(&self.budgets);
         let own = budgets.tenants.get(tenant).copied();
         [budgets.all, own.unwrap_or_default()]
     }
 
     /// Lowers a call's cost to fit the remaining budgets, disregarding open reservations.
-    fn fit(&self, sums: &Mutex<SpendingTotals>, tenant: &TenantId, worst: WorstCase) -> Amount {
-        let [common, own] = self.budgets_of(tenant);
+    fn fit_to_budgets(&self, sums: &Mutex<SpendingTotals>, tenant: &TenantId, worst: WorstCase) -> Amount {
+        let [common, own] = self.limits_for(tenant);
         let now = self.clock.now();
         let mut sums = lock(sums);
         let SpendingTotals { all, tenants } = &mut *sums;
         let spending = &mut tenants.entry(tenant.clone()).or_default().spending;
         let within_common = worst
             .amount
-            .fit(worst.floor, |of| all.spending.left(&common, now, of));
-        within_common.fit(worst.floor, |of| spending.left(&own, now, of))
+            .fit(worst.floor, |of| all.spending.remaining(&common, now, of));
+        within_common.fit(worst.floor, |of| spending.remaining(&own, now, of))
     }
 
     fn try_reserve<'a>(
@@ -329,7 +334,7 @@ impl TenantBudgets {
         tenant: &'a TenantId,
         most: Amount,
     ) -> Result<(), BudgetRejection<'a>> {
-        let [common, own] = self.budgets_of(tenant);
+        let [common, own] = self.limits_for(tenant);
         let now = self.clock.now();
         let mut sums = lock(sums);
         let SpendingTotals { all, tenants } = &mut *sums;
@@ -351,7 +356,7 @@ pub struct BudgetReservation<'a> {
     budgets: &'a TenantBudgets,
     tenant: &'a TenantId,
     reserved: Amount,
-    costs: Costs,
+    costs: ModelCosts,
 }
 
 impl BudgetReservation<'_> {
@@ -362,7 +367,7 @@ impl BudgetReservation<'_> {
     /// Charges `cost` and releases the rest of the reservation. `at_bound` is the part of `cost` that is a worst-case
     /// estimate.
     pub fn settle(mut self, cost: Amount, at_bound: Amount) {
-        self.costs = Costs {
+        self.costs = ModelCosts {
             known: cost.model_usage().minus(at_bound),
             unknown: at_bound,
         };

@@ -51,17 +51,17 @@ impl DegradationLevels {
 
     /// Restores the levels that operators set before this daemon started.
     pub fn restore(&self, by_hand: Vec<Degradation>) {
-        self.change(|standing| standing.manual = by_hand);
+        self.update(|standing| standing.manual = by_hand);
     }
 
     /// Sets an operator's level, replacing the previous manual one for the same scope.
     pub fn set(&self, degradation: Degradation) {
-        self.change(|standing| replace(&mut standing.manual, degradation));
+        self.update(|standing| replace_entry(&mut standing.manual, degradation));
     }
 
     /// Sets the automatic rule's level, replacing its previous one for the same scope.
     pub fn set_by_rule(&self, degradation: Degradation) {
-        self.change(|standing| replace(&mut standing.automatic, degradation));
+        self.update(|standing| replace_entry(&mut standing.automatic, degradation));
     }
 
     /// Returns all degradations in effect.
@@ -83,7 +83,7 @@ impl DegradationLevels {
         own.failed += u64::from(has_failed);
     }
 
-    fn change(&self, change: impl FnOnce(&mut ActiveDegradations)) {
+    fn update(&self, change: impl FnOnce(&mut ActiveDegradations)) {
         let mut standing = self.active.write().unwrap_or_else(PoisonError::into_inner);
         change(&mut standing);
         for kind in ["all", "tenant"] {
@@ -91,13 +91,13 @@ impl DegradationLevels {
                 .all()
                 .filter(|degradation| scope_label(degradation) == kind);
             let highest = of_kind.map(|degradation| degradation.level).max();
-            metrics::degraded(kind, highest.unwrap_or_default());
+            metrics::record_degradation(kind, highest.unwrap_or_default());
         }
     }
 }
 
 /// Replaces the entry with the same tenant and scope. The default level is not stored.
-fn replace(standing: &mut Vec<Degradation>, degradation: Degradation) {
+fn replace_entry(standing: &mut Vec<Degradation>, degradation: Degradation) {
     standing.retain(|known| (&known.tenant, &known.scope) != (&degradation.tenant, &degradation.scope));
     if degradation.level > DegradationLevel::Usual {
         standing.push(degradation);

@@ -35,14 +35,14 @@ const CHECK_MS_PER_JOB: u64 = 50;
 
 /// A reading of the total size of a tenant's jobs.
 #[derive(Debug, Clone, Copy)]
-struct Usage {
+struct UsageReading {
     /// The monotonic time of the reading.
     at: Duration,
     bytes: u64,
     jobs: u64,
 }
 
-impl Usage {
+impl UsageReading {
     /// Returns how long the reading may be cached: `ms_per_job` for each job, or less if the quota could be reached
     /// sooner, but at least [`CACHE_TIME_MIN`].
     fn lifetime(self, quota: Option<u64>, ms_per_job: u64) -> Duration {
@@ -72,7 +72,7 @@ enum QuotaLevel {
 }
 
 impl QuotaLevel {
-    const fn of(taken: u64, quota: u64) -> Self {
+    const fn from_usage(taken: u64, quota: u64) -> Self {
         if taken < quota {
             Self::Free
         } else if taken < quota.saturating_add(quota / 4) {
@@ -89,7 +89,7 @@ pub struct DiskQuotaTracker {
     clock: Arc<dyn Clock>,
     quotas: Mutex<DiskQuotas>,
     /// The latest reading for each tenant.
-    readings: Mutex<BTreeMap<TenantId, Usage>>,
+    readings: Mutex<BTreeMap<TenantId, UsageReading>>,
     /// Notified whenever a quota rejects something.
     rejected: Notify,
 }
@@ -183,10 +183,10 @@ impl DiskQuotaTracker {
     /// If the tenant's usage has reached the level `least`, records a rejection and returns the quota.
     async fn exceeded_quota(&self, tenant: &TenantId, least: QuotaLevel) -> Option<u64> {
         let quota = self.quota(tenant)?;
-        if QuotaLevel::of(self.used_bytes(tenant, CHECK_MS_PER_JOB).await, quota) < least {
+        if QuotaLevel::from_usage(self.used_bytes(tenant, CHECK_MS_PER_JOB).await, quota) < least {
             return None;
         }
-        metrics::refused_action(tenant, "quota");
+        metrics::record_refused_action(tenant, "quota");
         self.rejected.notify_one();
         Some(quota)
     }
@@ -200,7 +200,7 @@ impl DiskQuotaTracker {
     fn is_over(&self, tenant: &TenantId) -> bool {
         let taken = lock(&self.readings).get(tenant).map(|usage| usage.bytes);
         let known = taken.zip(self.quota(tenant));
-        known.is_some_and(|(taken, quota)| QuotaLevel::of(taken, quota) == QuotaLevel::Over)
+        known.is_some_and(|(taken, quota)| QuotaLevel::from_usage(taken, quota) == QuotaLevel::Over)
     }
 
     fn quota(&self, tenant: &TenantId) -> Option<u64> {
@@ -220,7 +220,7 @@ impl DiskQuotaTracker {
         // Treat an unreadable size as zero, so that no job is rejected because of it. The store itself
         // reports when it cannot write.
         let (bytes, jobs) = self.store.total_size(tenant.clone()).await.unwrap_or_default();
-        lock(&self.readings).insert(tenant.clone(), Usage { at, bytes, jobs });
+        lock(&self.readings).insert(tenant.clone(), UsageReading { at, bytes, jobs });
         bytes
     }
 

@@ -77,7 +77,7 @@ impl HoldRegistry {
                 None => self.check_not_killed(origin, callee),
             };
             if cut.is_err() {
-                metrics::call_killed();
+                metrics::record_killed_call();
             }
             cut?;
         }
@@ -140,7 +140,7 @@ impl HoldRegistry {
             hold: Arc::new(hold),
             is_kill: false,
         });
-        metrics::holds(standing.values().map(Vec::len).sum());
+        metrics::record_holds(standing.values().map(Vec::len).sum());
         drop(standing);
         self.hold_set.send_replace(());
     }
@@ -161,7 +161,7 @@ impl HoldRegistry {
             of_tenant.retain(|held| *tenant != hold.tenant || held.hold.scope != hold.scope);
             !of_tenant.is_empty()
         });
-        metrics::holds(standing.values().map(Vec::len).sum());
+        metrics::record_holds(standing.values().map(Vec::len).sum());
     }
 
     /// Returns whether a hold puts a tenant in draft mode.

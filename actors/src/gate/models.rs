@@ -39,7 +39,7 @@ impl AllowedModels {
         if self.is_allowed(tenant, model) {
             return Ok(());
         }
-        metrics::refused_action(tenant, "allow_list");
+        metrics::record_refused_action(tenant, "allow_list");
         let words = format!(
             "tenant `{tenant}` may no longer use the model `{model}`: the job resumes when \
              `serve.tenants.{tenant}.models` lists it again"

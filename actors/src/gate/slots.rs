@@ -269,7 +269,7 @@ impl SlotScheduler {
     }
 
     /// Returns the job's position in each queue in which it is waiting.
-    pub fn waits_of(&self, tenant: &TenantId, job_id: JobId) -> Vec<SlotWait> {
+    pub fn job_waits(&self, tenant: &TenantId, job_id: JobId) -> Vec<SlotWait> {
         let is_own = |waiter: &Waiter| waiter.job_id == job_id;
         let waits = self.queues().into_iter().filter_map(|(target, places)| {
             let position = places.with_queue(|queue, now| queue.position(tenant, is_own, now))?;
@@ -295,7 +295,7 @@ impl SlotScheduler {
         for of in ["agent", "call"] {
             let alike = queues.iter().filter(|(_, places)| places.label == of);
             let waits = alike.map(|(_, places)| places.with_queue(|queue, now| queue.longest_wait(now)));
-            metrics::longest_wait(of, waits.max().unwrap_or_default());
+            metrics::record_longest_wait(of, waits.max().unwrap_or_default());
         }
     }
 
@@ -471,7 +471,7 @@ impl SlotPool {
         };
         let _waiting = QueueEntryGuard::new(self, claim.tenant, ticket);
         let turn = turn.await.expect("the queue keeps a waiter until it is told");
-        metrics::slot_wait(self.label, self.clock.mono().saturating_sub(since));
+        metrics::record_slot_wait(self.label, self.clock.mono().saturating_sub(since));
         turn
     }
 

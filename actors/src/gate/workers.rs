@@ -237,7 +237,7 @@ impl WorkerQueues {
     }
 
     /// Returns the job's waiting tasks, grouped by their worker requirements.
-    pub(super) fn waits_of(&self, job_id: JobId) -> Vec<WorkerWait> {
+    pub(super) fn job_waits(&self, job_id: JobId) -> Vec<WorkerWait> {
         let state = self.lock();
         let mut waits = BTreeMap::new();
         for task in state.tasks.values().filter(|task| task.job_id == job_id) {
@@ -296,7 +296,7 @@ impl WorkerPoll<'_> {
     }
 
     /// Waits until a task may be available.
-    pub async fn woken(&self) {
+    pub async fn wait_for_task(&self) {
         self.entry.woken.notified().await;
     }
 }

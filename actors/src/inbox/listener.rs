@@ -8,8 +8,8 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::job::protocol::{ProgramFailure, ProgramMessage};
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::model::ModelApi;
-use anthill_contracts::ports::program::{Exit, ModelEndpoint, Process, ProcessEvent, ProgramInput};
-use anthill_endpoint::{CallError, LiveEvents, PATHS, api_at};
+use anthill_contracts::ports::program::{ModelEndpoint, Process, ProcessEvent, ProgramExit, ProgramInput};
+use anthill_endpoint::{CallError, LiveEvents, PATHS, api_for_path};
 use futures::future::{BoxFuture, pending};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
@@ -19,14 +19,14 @@ use super::{TaskInbox, lease_ended};
 /// The error for a text filter whose output is not valid UTF-8.
 pub(crate) const NOT_UTF8: &str = "invalid output: expected UTF-8";
 
-type Program = Arc<Mutex<Box<dyn Process>>>;
+type SharedProcess = Arc<Mutex<Box<dyn Process>>>;
 
 /// Adapts an inbox to the [`Process`] trait. Dropping it closes the inbox.
 pub struct Listener {
     inbox: Arc<TaskInbox>,
     /// Relays lines between a sandboxed program and the inbox until the program ends.
     relay: BoxFuture<'static, ProcessEvent>,
-    program: Option<Program>,
+    program: Option<SharedProcess>,
     /// The task of an in-process agent, which is aborted when the listener is dropped.
     agent: JoinSet<()>,
 }
@@ -98,7 +98,7 @@ fn model_endpoint(inbox: Arc<TaskInbox>) -> ModelEndpoint {
                 PATHS.map(|(path, _)| path).join(", ")
             )
         };
-        let api = api_at(path).ok_or_else(|| UserError::new(&codes::REQUEST_INVALID, message()));
+        let api = api_for_path(path).ok_or_else(|| UserError::new(&codes::REQUEST_INVALID, message()));
         match api
             .clone()
             .and_then(|api| anthill_endpoint::parse_call(api, body, inbox.clock.now()))
@@ -118,7 +118,7 @@ fn model_endpoint(inbox: Arc<TaskInbox>) -> ModelEndpoint {
     })
 }
 
-async fn relay_protocol(process: Program, inbox: Arc<TaskInbox>) -> ProcessEvent {
+async fn relay_protocol(process: SharedProcess, inbox: Arc<TaskInbox>) -> ProcessEvent {
     let mut slot = Ok(inbox.description());
     loop {
         let mut told = ProgramInput::default();
@@ -158,7 +158,7 @@ pub(crate) async fn run_filter(process: &mut dyn Process, text: String) -> (Vec<
     }
 }
 
-async fn relay_filter(process: Program, text: String, inbox: Arc<TaskInbox>) -> ProcessEvent {
+async fn relay_filter(process: SharedProcess, text: String, inbox: Arc<TaskInbox>) -> ProcessEvent {
     let (written, end) = run_filter(&mut **process.lock().await, text).await;
     let invalid = |_| {
         let message = NOT_UTF8.to_owned();
@@ -191,7 +191,7 @@ impl Process for Listener {
                 next = self.inbox.next() => match next {
                     Some(line) => return ProcessEvent::Line(line),
                     None if self.program.is_some() => (&mut self.relay).await,
-                    None => ProcessEvent::Ended(Exit::default()),
+                    None => ProcessEvent::Ended(ProgramExit::default()),
                 },
             };
             self.relay = Box::pin(std::future::ready(end.clone()));

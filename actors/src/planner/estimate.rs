@@ -55,8 +55,8 @@ impl CostEstimator<'_> {
             let (tasks, tasks_guessed) = self.task_count(plan, node);
             let role = node.role.as_ref().and_then(|name| self.roles.get(name));
             let (usual, most) = role.map_or((Amount::ZERO, Some(Amount::ZERO)), |role| {
-                let (runs, runs_max) = runs(node);
-                let usual = times(self.typical_cost(plan, node, role, tasks), runs);
+                let (runs, runs_max) = run_counts(node);
+                let usual = multiply_amount(self.typical_cost(plan, node, role, tasks), runs);
                 // Subtasks are limited only by the node's budget.
                 let delegates = node
                     .roles()
@@ -64,8 +64,11 @@ impl CostEstimator<'_> {
                 let of_roles = node.roles().filter_map(|name| self.roles.get(name));
                 let mut each = of_roles.map(|role| self.max_cost(node, role, tasks).filter(|_| !delegates));
                 let most = each.try_fold(Amount::ZERO, |most, other| Some(most.plus(other?.minus(most))));
-                let most = most.map(|most| within_budget(times(most, runs_max), node));
-                (usual, most.map(|most| times(most, rounds_max(plan, node))))
+                let most = most.map(|most| cap_at_budget(multiply_amount(most, runs_max), node));
+                (
+                    usual,
+                    most.map(|most| multiply_amount(most, rounds_max(plan, node))),
+                )
             });
             let is_bounded = !tasks_guessed || most.is_some_and(|most| most.is_zero());
 
@@ -91,8 +94,8 @@ impl CostEstimator<'_> {
             return (table.rows(), false);
         }
         match plan.source_of(node) {
-            ListSource::Inputs => (count(self.listed.len()), false),
-            ListSource::Written(items) => (count(items.len()), false),
+            ListSource::Inputs => (saturating_u64(self.listed.len()), false),
+            ListSource::Written(items) => (saturating_u64(items.len()), false),
             ListSource::Output { .. } => (TYPICAL_LIST_LEN, true),
         }
     }
@@ -118,8 +121,8 @@ impl CostEstimator<'_> {
             tokens_out: tasks * answer,
         });
         let critics = spec.review.model.as_ref().unwrap_or(&spec.model);
-        let opinion = opinion.map_or(Amount::ZERO, |opinion| self.cost_of(critics, opinion));
-        self.cost_of(spec.default_model(Some(&role.spec)), work)
+        let opinion = opinion.map_or(Amount::ZERO, |opinion| self.usage_cost(critics, opinion));
+        self.usage_cost(spec.default_model(Some(&role.spec)), work)
             .plus(opinion)
     }
 
@@ -136,14 +139,14 @@ impl CostEstimator<'_> {
             return table.shown_bytes / BYTES_PER_TOKEN
                 + table.rows()
                     * (ROW_TOKENS
-                        + tokens(self.spec.goal.len())
-                        + CELL_TOKENS * count(table.layout.shown.len()));
+                        + bytes_to_tokens(self.spec.goal.len())
+                        + CELL_TOKENS * saturating_u64(table.layout.shown.len()));
         }
         let per_task_max = u64::from(self.spec.work.context_tokens_max);
         if node.kind == NodeKind::Map {
             return match plan.source_of(node) {
                 ListSource::Inputs => self.documents_tokens(),
-                ListSource::Written(items) => items.iter().map(|item| tokens(item.len())).sum(),
+                ListSource::Written(items) => items.iter().map(|item| bytes_to_tokens(item.len())).sum(),
                 ListSource::Output { .. } => self.answer_tokens(),
             };
         }
@@ -175,7 +178,7 @@ impl CostEstimator<'_> {
             .min(u64::from(self.spec.work.answer_tokens_max))
     }
 
-    fn cost_of(&self, model: &ModelName, default: TypicalUsage) -> Amount {
+    fn usage_cost(&self, model: &ModelName, default: TypicalUsage) -> Amount {
         let TypicalUsage {
             calls,
             tokens_in,
@@ -249,7 +252,7 @@ fn rounds_max(plan: &Plan, node: &PlanNode) -> u64 {
 }
 
 /// Returns the typical and maximum number of runs of a node's role per task.
-fn runs(node: &PlanNode) -> (u64, u64) {
+fn run_counts(node: &PlanNode) -> (u64, u64) {
     match (&node.width, &node.debate) {
         (Some(width), _) => {
             let n = u64::from(width.n);
@@ -266,7 +269,7 @@ fn runs(node: &PlanNode) -> (u64, u64) {
         }
         (None, Some(debate)) if debate.form == Some(DebateForm::Collapsed) => (1, 1),
         (None, Some(debate)) => {
-            let speakers = count(debate.with.len() + 1);
+            let speakers = saturating_u64(debate.with.len() + 1);
             let rounds = u64::from(debate.rounds);
             (speakers * rounds.min(2), speakers * rounds + 1)
         }
@@ -275,7 +278,7 @@ fn runs(node: &PlanNode) -> (u64, u64) {
 }
 
 /// Caps the combined cost of a `width` or `debate` node at the node's budget.
-fn within_budget(most: Amount, node: &PlanNode) -> Amount {
+fn cap_at_budget(most: Amount, node: &PlanNode) -> Amount {
     let cap = |dimension| {
         most.get(dimension).min(
             node.budget
@@ -293,7 +296,7 @@ fn within_budget(most: Amount, node: &PlanNode) -> Amount {
     }
 }
 
-fn times(amount: Amount, number: u64) -> Amount {
+fn multiply_amount(amount: Amount, number: u64) -> Amount {
     (1..number).fold(amount, |sum, _| sum.plus(amount))
 }
 
@@ -310,14 +313,14 @@ fn fixed_prompt_tokens(role: &ReadyRole) -> u64 {
         .contract(role.spec.columns.is_empty() || role.spec.has_verifier())
         .map_or(0, |contract| contract.schema.schema.to_string().len());
     let user = role.spec.user.as_ref().map_or(0, String::len);
-    tokens(role.spec.system.len() + user + contract)
+    bytes_to_tokens(role.spec.system.len() + user + contract)
 }
 
-fn tokens(bytes: usize) -> u64 {
-    count(bytes) / BYTES_PER_TOKEN
+fn bytes_to_tokens(bytes: usize) -> u64 {
+    saturating_u64(bytes) / BYTES_PER_TOKEN
 }
 
-fn count(length: usize) -> u64 {
+fn saturating_u64(length: usize) -> u64 {
     u64::try_from(length).unwrap_or(u64::MAX)
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anthill_contracts::job::plan::{Plan, PlanNode};
 
 /// Indexes the nodes by name. For a duplicate name, the first node wins.
-pub(super) fn by_name(plan: &Plan) -> BTreeMap<&str, &PlanNode> {
+pub(super) fn index_by_name(plan: &Plan) -> BTreeMap<&str, &PlanNode> {
     let mut nodes = BTreeMap::new();
     for node in plan.iter() {
         nodes.entry(node.id.as_str()).or_insert(node);
@@ -50,7 +50,7 @@ pub(super) fn find_cycle(plan: &Plan) -> Option<Vec<&str>> {
 /// Returns the nodes that can never start because they are in a cycle or depend on one. Unknown dependencies are
 /// ignored.
 fn stuck_nodes(plan: &Plan) -> BTreeMap<&str, &PlanNode> {
-    let mut waiting = by_name(plan);
+    let mut waiting = index_by_name(plan);
     loop {
         let ready: Vec<&str> = waiting
             .values()

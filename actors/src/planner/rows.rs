@@ -6,7 +6,7 @@ use anthill_bundle::parse_file::hint;
 use anthill_bundle::roles::is_worker_role;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::bundle::{Bundle, RoleInput, RoleRunner, contract_of_fields};
+use anthill_contracts::job::bundle::{Bundle, RoleInput, RoleRunner, fields_contract_name};
 use anthill_contracts::job::plan::{NodeKind, Plan, PlanNode};
 use anthill_contracts::job::rows::{ROWS_NODE, RowsSpec};
 use anthill_contracts::job::spec::{JobSpec, Shape};
@@ -52,7 +52,7 @@ fn select_role<'a>(rows: &'a RowsSpec, bundle: &'a Bundle) -> Result<&'a str, St
     let with_fields: Vec<&str> = able
         .iter()
         .copied()
-        .filter(|name| bundle.roles[*name].output == contract_of_fields(name))
+        .filter(|name| bundle.roles[*name].output == fields_contract_name(name))
         .collect();
     let lead = bundle.lead().filter(|lead| {
         with_fields

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use anthill_bundle::parse_file::hint;
 use anthill_contracts::id::NAME_CHARS_MAX;
-use anthill_contracts::job::bundle::{Bundle, role_of_tool};
+use anthill_contracts::job::bundle::{Bundle, tool_role_name};
 use anthill_contracts::job::plan::{NODES_MAX, NodeKind, Plan, PlanNode};
 
 use super::result_node;
@@ -68,7 +68,7 @@ fn merge_after_into_deps(plan: &Plan) -> Plan {
 
 /// Returns the role of a node that calls a tool.
 fn tool_role(node: &PlanNode) -> Option<String> {
-    node.tool.as_deref().map(role_of_tool)
+    node.tool.as_deref().map(tool_role_name)
 }
 
 /// Reverses [`expand`]. If a subplan has completed a round, its `rounds_max` and `instructions` apply to the next
@@ -229,7 +229,7 @@ impl<'a> PlanExpander<'a> {
         None
     }
 
-    /// Reserves a unique name of the form `OUTER-INNER`.
+    /// Reserves a unique name of the form `OUTER-INNER_ARGUMENT`.
     fn reserve_name(&mut self, outer: &str, inner: &str) -> String {
         let name = format!("{outer}-{inner}");
         let name = unique_name(&name, 2, &self.used_names);

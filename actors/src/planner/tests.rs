@@ -402,7 +402,7 @@ fn the_planner_prompt_has_a_valid_example() {
             },
         );
         let request = order
-            .prompts()
+            .into_prompts()
             .expect("the templates can be filled")
             .build_request(&[]);
         let example: Plan = serde_json::from_value(request.data["example"].clone()).expect("it is a plan");

@@ -113,12 +113,12 @@ pub fn validate(plan: &Plan, spec: &JobSpec, roles: &Roles, documents: usize) ->
     let mut check = PlanValidator {
         plan,
         roles,
-        nodes: graph::by_name(plan),
+        nodes: graph::index_by_name(plan),
         current: (None, ""),
         violations: Vec::new(),
     };
     check.check_names();
-    check.each_node(
+    check.for_each_node(
         "list only nodes of this plan in `deps`, each once",
         PlanValidator::check_deps,
     );
@@ -128,7 +128,7 @@ pub fn validate(plan: &Plan, spec: &JobSpec, roles: &Roles, documents: usize) ->
         check.check_each_node(spec);
         if is_graph {
             // With invalid names or deps, these checks would only report follow-up errors.
-            check.each_node(
+            check.for_each_node(
                 "make it depend, directly or indirectly, on a node that produces one",
                 PlanValidator::check_proposal,
             );
@@ -172,45 +172,45 @@ impl<'a> PlanValidator<'a> {
 
     /// Runs the checks that concern a single node.
     fn check_each_node(&mut self, spec: &JobSpec) {
-        self.each_node(
+        self.for_each_node(
             "remove the keys that its kind does not support",
             PlanValidator::check_kind,
         );
-        self.each_node(
+        self.for_each_node(
             "set `items`, or set `over` to a node that produces a list",
             PlanValidator::check_list,
         );
-        self.each_node(
+        self.for_each_node(
             "compare one value produced by a node in its deps",
             PlanValidator::check_condition,
         );
-        self.each_node(
+        self.for_each_node(
             "set `tool`, and pass its required arguments in `given` or `take`",
             PlanValidator::check_tool,
         );
-        self.each_node(
+        self.for_each_node(
             "set a comparison in `until`, and a number of rounds",
             PlanValidator::check_subplan,
         );
-        self.each_node(
+        self.for_each_node(
             "put the question in `instructions` and the allowed answers in `choices`",
             |check, node| {
                 for flaw in questions::violations(node) {
-                    check.report(format!("{} {flaw}", quoted(&node.id)));
+                    check.report(format!("{} {flaw}", quote_name(&node.id)));
                 }
             },
         );
-        self.each_node("", |check, node| check.check_shape(node, spec));
-        self.each_node(
+        self.for_each_node("", |check, node| check.check_shape(node, spec));
+        self.for_each_node(
             "shorten or remove `instructions`",
             PlanValidator::check_instructions,
         );
-        self.each_node("choose limits within those of the job", |check, node| {
+        self.for_each_node("choose limits within those of the job", |check, node| {
             check.check_budget(node, spec);
         });
     }
 
-    fn each_node(&mut self, remedy: &'static str, look: impl Fn(&mut Self, &'a PlanNode)) {
+    fn for_each_node(&mut self, remedy: &'static str, look: impl Fn(&mut Self, &'a PlanNode)) {
         for node in &self.plan.nodes {
             self.current = (Some(node), remedy);
             look(self, node);
@@ -222,13 +222,13 @@ impl<'a> PlanValidator<'a> {
         for node in &self.plan.nodes {
             self.current = (Some(node), "choose another name");
             if !is_name(&node.id) {
-                let id = quoted(&node.id);
+                let id = quote_name(&node.id);
                 self.report(format!(
                     "invalid name {id}: expected 1 to 63 characters of a-z, 0-9, - and _"
                 ));
             }
             if !seen.insert(node.id.as_str()) {
-                self.report(format!("two nodes have the name {}", quoted(&node.id)));
+                self.report(format!("two nodes have the name {}", quote_name(&node.id)));
             }
         }
     }
@@ -240,31 +240,31 @@ impl<'a> PlanValidator<'a> {
         };
         let first = cycle.first().and_then(|name| self.nodes.get(name)).copied();
         self.current = (first, "remove one of these deps");
-        let names: Vec<String> = cycle.into_iter().map(quoted).collect();
+        let names: Vec<String> = cycle.into_iter().map(quote_name).collect();
         self.report(format!("the deps form a cycle: {}", names.join(" needs ")));
         true
     }
 
     fn check_deps(&mut self, node: &PlanNode) {
-        let id = quoted(&node.id);
+        let id = quote_name(&node.id);
         let mut seen = BTreeSet::new();
         for dep in &node.deps {
             if !self.nodes.contains_key(dep.as_str()) {
                 let names: Vec<&str> = self.nodes.keys().copied().collect();
                 let hint = parse_file::nearest(dep, names)
                     .map_or_else(String::new, |name| format!("; did you mean `{name}`?"));
-                let dep = quoted(dep);
+                let dep = quote_name(dep);
                 self.report(format!("{id} depends on {dep}, which is not in the plan{hint}"));
             }
             if !seen.insert(dep) {
-                self.report(format!("{id} lists {} twice in its deps", quoted(dep)));
+                self.report(format!("{id} lists {} twice in its deps", quote_name(dep)));
             }
         }
     }
 
     /// Checks the node's role, and the keys that only some kinds support.
     fn check_kind(&mut self, node: &PlanNode) {
-        let id = quoted(&node.id);
+        let id = quote_name(&node.id);
         let default = std::mem::replace(&mut self.current.1, "choose a role that matches the node's kind");
         self.check_role(node);
         self.current.1 = default;
@@ -278,7 +278,7 @@ impl<'a> PlanValidator<'a> {
     }
 
     fn check_shape(&mut self, node: &PlanNode, spec: &JobSpec) {
-        let id = quoted(&node.id);
+        let id = quote_name(&node.id);
         if let Err((problem, remedy)) = shapes::check(node, self.roles, spec) {
             self.report_with(remedy, format!("{id} {problem}"));
         }
@@ -298,7 +298,7 @@ impl<'a> PlanValidator<'a> {
     }
 
     fn check_role(&mut self, node: &PlanNode) {
-        let id = quoted(&node.id);
+        let id = quote_name(&node.id);
         let kind = node.kind.as_str();
         if node.kind == NodeKind::Tool {
             // A tool node's role is derived from its tool.
@@ -314,7 +314,7 @@ impl<'a> PlanValidator<'a> {
             }
             return;
         };
-        let role = quoted(name);
+        let role = quote_name(name);
         if !takes_role {
             return self.report(format!(
                 "{id} has role {role}, but a node of kind `{kind}` takes no role"
@@ -348,7 +348,7 @@ impl<'a> PlanValidator<'a> {
         }
     }
 
-    fn role_of(&self, node: &PlanNode) -> Option<&'a RoleSpec> {
+    fn node_role(&self, node: &PlanNode) -> Option<&'a RoleSpec> {
         let role = self.roles.get(node.role.as_ref()?)?;
         Some(&role.spec)
     }
@@ -356,7 +356,7 @@ impl<'a> PlanValidator<'a> {
     fn check_instructions(&mut self, node: &PlanNode) {
         let length = node.instructions.as_ref().map_or(0, String::len);
         if length > INSTRUCTIONS_BYTES_MAX {
-            let id = quoted(&node.id);
+            let id = quote_name(&node.id);
             self.report(format!(
                 "{id} has {length} bytes of instructions; at most {INSTRUCTIONS_BYTES_MAX} are allowed"
             ));
@@ -366,12 +366,12 @@ impl<'a> PlanValidator<'a> {
             .as_ref()
             .is_some_and(|text| text.trim().is_empty())
         {
-            self.report(format!("{} has empty instructions", quoted(&node.id)));
+            self.report(format!("{} has empty instructions", quote_name(&node.id)));
         }
     }
 
     fn check_budget(&mut self, node: &PlanNode, spec: &JobSpec) {
-        let id = quoted(&node.id);
+        let id = quote_name(&node.id);
         for dimension in Dimension::ALL {
             let Some(limit) = node.budget.get(dimension) else {
                 continue;
@@ -392,11 +392,11 @@ impl<'a> PlanValidator<'a> {
 
     /// Checks that a role that proposes changes has an artifact to change and a critic to merge them.
     fn check_proposal(&mut self, node: &PlanNode) {
-        let Some(role) = self.role_of(node).filter(|role| role.proposes) else {
+        let Some(role) = self.node_role(node).filter(|role| role.proposes) else {
             return;
         };
-        let id = quoted(&node.id);
-        let output = quoted(&role.output);
+        let id = quote_name(&node.id);
+        let output = quote_name(&role.output);
         if !node.review {
             self.report_with(
                 "set `review = true`",
@@ -406,7 +406,7 @@ impl<'a> PlanValidator<'a> {
         match self.roles.proposal_target(self.plan, node) {
             Some(maker) if maker.kind != NodeKind::Map || node.kind == NodeKind::Map => {}
             Some(maker) => {
-                let maker = quoted(&maker.id);
+                let maker = quote_name(&maker.id);
                 self.report_with(
                     "make it a `map`, so that each task changes the output for its own item",
                     format!("{id} proposes a change to {output}, but {maker} produces one per item"),
@@ -429,8 +429,8 @@ impl<'a> PlanValidator<'a> {
         let plan = self.plan;
         for node in &plan.nodes {
             self.current = (Some(node), "list it in `after` if it only has to finish first");
-            let id = quoted(&node.id);
-            let given = self.inputs_of(node);
+            let id = quote_name(&node.id);
+            let given = self.node_inputs(node);
             for (dep, gives) in &given {
                 let is_map = self.nodes.get(dep).is_some_and(|dep| dep.kind == NodeKind::Map);
                 // A subplan's inputs are deps of all its entry nodes, whether or not they use them.
@@ -450,7 +450,7 @@ impl<'a> PlanValidator<'a> {
                     let kind = node.kind.as_str();
                     self.report(format!(
                         "{id} depends on {}, but a node of kind `{kind}` cannot use its output",
-                        quoted(dep)
+                        quote_name(dep)
                     ));
                 }
             }
@@ -461,7 +461,7 @@ impl<'a> PlanValidator<'a> {
             let is_known = |(_, gives): &(&str, NodeOutputKind<'_>)| *gives != NodeOutputKind::Unknown;
             let known = given.len() + node.after.len() == node.deps.len() && given.iter().all(is_known);
             let builds = self
-                .role_of(node)
+                .node_role(node)
                 .is_some_and(|role| role.input == RoleInput::Outputs);
             let is_read = |(dep, gives): &(&str, NodeOutputKind<'_>)| {
                 *gives == NodeOutputKind::Answer && self.receives_output(node, dep)
@@ -486,23 +486,23 @@ impl<'a> PlanValidator<'a> {
                 "the plan has {verifiers} nodes of kind `check`; at most one is allowed"
             ));
         }
-        self.each_node(
+        self.for_each_node(
             "add a `reduce` or a `check` that depends on it",
             Self::check_consumers,
         );
     }
 
-    fn inputs_of(&self, node: &PlanNode) -> Vec<(&'a str, NodeOutputKind<'a>)> {
+    fn node_inputs(&self, node: &PlanNode) -> Vec<(&'a str, NodeOutputKind<'a>)> {
         let known = node
             .deps
             .iter()
             .filter(|dep| !node.after.contains(dep))
             .filter_map(|dep| self.nodes.get_key_value(dep.as_str()));
-        known.map(|(name, dep)| (*name, self.output_of(dep))).collect()
+        known.map(|(name, dep)| (*name, self.node_output(dep))).collect()
     }
 
-    fn output_of(&self, node: &PlanNode) -> NodeOutputKind<'a> {
-        match (node.kind, self.role_of(node)) {
+    fn node_output(&self, node: &PlanNode) -> NodeOutputKind<'a> {
+        match (node.kind, self.node_role(node)) {
             (NodeKind::List, _) => NodeOutputKind::List,
             (NodeKind::Subplan, _) => self.subplan_output(node),
             (NodeKind::Ask, _) => NodeOutputKind::Answer,
@@ -519,11 +519,11 @@ impl<'a> PlanValidator<'a> {
             .deps
             .last()
             .and_then(|result| self.nodes.get(result.as_str()));
-        let maker = result.map(|result| self.producer_of(result));
+        let maker = result.map(|result| self.find_producer(result));
         if maker.is_some_and(|maker| maker.kind == NodeKind::Ask) {
             return NodeOutputKind::Answer;
         }
-        let role = maker.and_then(|maker| self.role_of(maker));
+        let role = maker.and_then(|maker| self.node_role(maker));
         role.map_or(NodeOutputKind::Unknown, NodeOutputKind::Output)
     }
 
@@ -535,7 +535,7 @@ impl<'a> PlanValidator<'a> {
             NodeOutputKind::Answer => TEXT,
             NodeOutputKind::Nothing | NodeOutputKind::List | NodeOutputKind::Unknown => return true,
         };
-        match (node.kind, self.role_of(node)) {
+        match (node.kind, self.node_role(node)) {
             // A missing role has already been reported.
             (NodeKind::Check | NodeKind::Join | NodeKind::Subplan | NodeKind::Ask, _)
             | (NodeKind::Reduce | NodeKind::Agent | NodeKind::Tool, None) => true,
@@ -549,10 +549,10 @@ impl<'a> PlanValidator<'a> {
 
     /// Checks that a map's output is used, and that a node's output is checked if its role requires that.
     fn check_consumers(&mut self, node: &PlanNode) {
-        let NodeOutputKind::Output(role) = self.output_of(node) else {
+        let NodeOutputKind::Output(role) = self.node_output(node) else {
             return;
         };
-        let id = quoted(&node.id);
+        let id = quote_name(&node.id);
         let users: Vec<&PlanNode> = self
             .plan
             .iter()
@@ -572,7 +572,7 @@ impl<'a> PlanValidator<'a> {
         }
         let is_used = |user: &&PlanNode| {
             let builds_on = self
-                .role_of(user)
+                .node_role(user)
                 .is_some_and(|role| role.input == RoleInput::Outputs);
             let is_joined = matches!(
                 user.kind,
@@ -596,7 +596,7 @@ impl<'a> PlanValidator<'a> {
         let ends = graph::final_nodes(plan);
         self.current = (None, "add a final node that depends on the others");
         if ends.len() > 1 {
-            let names: Vec<String> = ends.iter().map(|node| quoted(&node.id)).collect();
+            let names: Vec<String> = ends.iter().map(|node| quote_name(&node.id)).collect();
             let reason = "the result must come from exactly one final node, but there are";
             self.report(format!("{reason} {}: {}", names.len(), names.join(", ")));
         }
@@ -604,11 +604,11 @@ impl<'a> PlanValidator<'a> {
             self.current = (Some(node), "add a `map` over it");
             self.report(format!(
                 "{} is the final node, but only lists items for other nodes",
-                quoted(&node.id)
+                quote_name(&node.id)
             ));
         }
         let must_succeed = |node: &&PlanNode| {
-            let is_verified = self.role_of(node).is_some_and(|role| role.verified);
+            let is_verified = self.node_role(node).is_some_and(|role| role.verified);
             is_verified || node.kind == NodeKind::Check || ends.iter().any(|end| end.id == node.id)
         };
         let optional: Vec<(&PlanNode, bool)> = plan
@@ -625,7 +625,7 @@ impl<'a> PlanValidator<'a> {
                 continue;
             };
             self.current = (Some(node), "remove `optional`");
-            self.report(format!("{} cannot be optional: {why}", quoted(&node.id)));
+            self.report(format!("{} cannot be optional: {why}", quote_name(&node.id)));
         }
     }
 
@@ -673,7 +673,7 @@ pub(super) fn reads_documents(node: &PlanNode, roles: &Roles) -> bool {
 }
 
 /// Quotes a name for a message, truncated and on one line, because a model may have written it.
-fn quoted(name: &str) -> String {
+fn quote_name(name: &str) -> String {
     let name: String = name
         .chars()
         .map(|c| if c.is_control() { ' ' } else { c })

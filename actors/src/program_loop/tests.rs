@@ -106,7 +106,7 @@ fn a_step_is_reserved_run_and_counted() {
     assert_eq!(machine.on_granted(step_id), Some(action.clone()));
     assert_eq!(machine.finish_step(step_id), Some((0, action)));
     assert_eq!(machine.finish_step(step_id), None, "a late word changes nothing");
-    assert_ne!(machine.next_id(), step_id);
+    assert_ne!(machine.next_step_id(), step_id);
 }
 
 #[test]

@@ -60,7 +60,7 @@ impl Prompts {
             fence_names: FenceNames::default(),
         };
         if may_page && prompts.can_read_omitted_input() && prompts.omits_input() {
-            prompts.page_input();
+            prompts.enable_input_paging();
         }
         Ok(prompts)
     }
@@ -81,7 +81,7 @@ impl Prompts {
     }
 
     /// Offers the paging tool for the input that does not fit in the first message.
-    fn page_input(&mut self) {
+    fn enable_input_paging(&mut self) {
         let opening = &mut *self.prefix;
         let mut pager = opening
             .pager
@@ -99,7 +99,7 @@ impl Prompts {
     }
 
     /// Returns the token limit up to which a prompt may grow to deliver content that the model has not read yet.
-    fn delivery_tokens(&self, lowered: Option<u64>) -> u64 {
+    fn prompt_tokens_ceiling(&self, lowered: Option<u64>) -> u64 {
         let order = &self.prefix.order;
         u64::from(order.window_tokens.unwrap_or(order.context_tokens_max)).min(lowered.unwrap_or(u64::MAX))
     }
@@ -119,15 +119,15 @@ impl Prompts {
             .iter()
             .any(|turn| matches!(turn, ConversationTurn::Reply(_)));
         PromptLimits {
-            seen: default.min(self.delivery_tokens(lowered)),
-            material: (default + unread_tokens).min(self.delivery_tokens(lowered.filter(|_| is_seen))),
+            seen: default.min(self.prompt_tokens_ceiling(lowered)),
+            material: (default + unread_tokens).min(self.prompt_tokens_ceiling(lowered.filter(|_| is_seen))),
         }
     }
 
-    fn writer(&self, turns: &[ConversationTurn]) -> TurnWriter<'_> {
+    fn turn_writer(&self, turns: &[ConversationTurn]) -> TurnWriter<'_> {
         let PromptPrefix { order, pager, .. } = &*self.prefix;
         let room = |lowered| {
-            let limit = self.delivery_tokens(lowered);
+            let limit = self.prompt_tokens_ceiling(lowered);
             // Use three quarters of the free tokens, at four bytes each. If few are free, the prefix is shortened to
             // make space.
             usize::try_from((limit.saturating_sub(self.prefix_tokens) * 3).max(limit)).unwrap_or(usize::MAX)
@@ -146,7 +146,7 @@ impl Prompts {
 
     fn draft(&self, turns: &[ConversationTurn]) -> RequestDraft<'_> {
         let order = &self.prefix.order;
-        let writer = self.writer(turns);
+        let writer = self.turn_writer(turns);
         let shown = &*compaction::visible_turns(turns, &order.roles);
         let start = shown
             .iter()
@@ -154,23 +154,23 @@ impl Prompts {
         let (folded, later) = shown.split_at(start.map_or(0, |start| start + 1));
         let mut draft = RequestDraft::new(&self.prefix);
         draft.is_revising = order.earlier_turns.iter().chain(turns).any(
-            |turn| matches!(turn, ConversationTurn::Rejected(violations) if turns::can_teach(violations)),
+            |turn| matches!(turn, ConversationTurn::Rejected(violations) if turns::is_content_rejection(violations)),
         );
-        draft.later = turns::draft(&order.earlier_turns, &writer);
+        draft.later = turns::draft_messages(&order.earlier_turns, &writer);
         if start.is_some() && self.prefix.pins_input() {
             draft.shorten(self.limits(&[], 0));
         }
-        draft.later.extend(turns::draft(folded, &writer));
+        draft.later.extend(turns::draft_messages(folded, &writer));
         let unread = draft.later.iter().filter(|drafted| drafted.is_unread);
         let limits = self.limits(
             &turns[..turns.len() - later.len()],
             estimate_tokens(unread.map(DraftMessage::bytes).sum()),
         );
         if start.is_some() {
-            draft.fold(limits);
+            draft.fold_into_recap(limits);
         }
         draft.shorten(limits);
-        draft.later.extend(turns::draft(later, &writer));
+        draft.later.extend(turns::draft_messages(later, &writer));
         draft
     }
 
@@ -190,7 +190,7 @@ impl Prompts {
     pub(crate) fn warnings(&self, turns: &[ConversationTurn]) -> Vec<TaskWarning> {
         let pager = self.prefix.pager.as_ref();
         let unread = pager
-            .map(|pager| pager.unread_steps(&self.writer(turns).pages))
+            .map(|pager| pager.unread_steps(&self.turn_writer(turns).pages))
             .unwrap_or_default();
         let lacks_input = match pager.filter(|pager| !pager.input.is_empty()) {
             Some(pager) => unread.contains(&INPUT_STEP) || self.draft(turns).has_lost_page(pager),
@@ -233,7 +233,7 @@ impl Prompts {
             .iter()
             .rposition(|turn| matches!(turn, ConversationTurn::Reply(_)))
             .unwrap_or(0)];
-        let drafted = turns::draft(seen, &self.writer(turns));
+        let drafted = turns::draft_messages(seen, &self.turn_writer(turns));
         estimate_tokens(drafted.iter().map(DraftMessage::bytes).sum()) > u64::from(limit)
     }
 

@@ -2,12 +2,12 @@
 
 use std::borrow::Cow;
 
-use anthill_contracts::ports::native::{PromptMaterial, PromptPiece, Ranking};
+use anthill_contracts::ports::native::{PieceRanking, PromptMaterial, PromptPiece};
 
 /// Renders these pieces. A table's header precedes the first row shown, even if that is not the table's first row.
-pub(super) fn render(pieces: &[PromptPiece], ranking: Ranking) -> String {
+pub(super) fn render(pieces: &[PromptPiece], ranking: PieceRanking) -> String {
     // Only passages have headers. The data of other pieces may have arbitrary fields.
-    let header_of = |piece| header(piece).filter(|_| ranking == Ranking::ByQuestion);
+    let header_of = |piece| header(piece).filter(|_| ranking == PieceRanking::ByQuestion);
     let mut lines = Vec::new();
     let mut heading = None;
     let mut shown = None;
@@ -34,11 +34,11 @@ pub(super) fn render(pieces: &[PromptPiece], ranking: Ranking) -> String {
 
 /// Returns the header of the table in which a chunk starts.
 pub(crate) fn leading_header(material: &PromptMaterial) -> Option<&str> {
-    header(material.pieces.first()?).filter(|_| material.ranking == Ranking::ByQuestion)
+    header(material.pieces.first()?).filter(|_| material.ranking == PieceRanking::ByQuestion)
 }
 
 /// Returns the text of a passage, with its header if it is a table row.
-pub(super) fn with_header(piece: &PromptPiece) -> Cow<'_, str> {
+pub(super) fn text_with_header(piece: &PromptPiece) -> Cow<'_, str> {
     header(piece).map_or(Cow::Borrowed(&piece.text), |header| {
         Cow::Owned(format!("{header}\n{}", piece.text))
     })

@@ -10,7 +10,7 @@ use anthill_contracts::ports::model::{Message, ModelRequest, ToolChoice};
 
 use crate::step_loop::ConversationTurn;
 
-const REQUEST: &str = "Summarize your work so far. The summary will replace the turns above; your instructions stay. State what is \
+const SUMMARY_REQUEST: &str = "Summarize your work so far. The summary will replace the turns above; your instructions stay. State what is \
                        done, what you found, and what remains. Do not call a tool or give the final answer now.";
 
 /// Returns the turns that remain visible after compaction.
@@ -54,7 +54,7 @@ pub(super) fn turns_since_summary(turns: &[ConversationTurn]) -> &[ConversationT
 /// Converts the next request into a request for a summary. The tools remain, so that the provider's cache still
 /// applies.
 pub(super) fn summary_request(mut request: ModelRequest) -> ModelRequest {
-    request.messages.push(Message::user(REQUEST));
+    request.messages.push(Message::user(SUMMARY_REQUEST));
     request.settings.tool_choice = (!request.tools.is_empty()).then_some(ToolChoice::None);
     request.answer_schema = None;
     request.hints.is_summary = true;

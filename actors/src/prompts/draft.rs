@@ -8,7 +8,7 @@ use anthill_bundle::roles::NotReady;
 use anthill_contracts::job::bundle::{CheckSpec, RoleInput};
 use anthill_contracts::job::document::Passage;
 use anthill_contracts::ports::model::{Message, ModelRequest, ModelSettings, RequestHints, estimate_tokens};
-use anthill_contracts::ports::native::{PromptPiece, Ranking};
+use anthill_contracts::ports::native::{PieceRanking, PromptPiece};
 use anthill_text::overlap::{overlap_with, words};
 use minijinja::value::Serde;
 use minijinja::{Value, context};
@@ -18,7 +18,7 @@ use super::history::ChatHistory;
 use super::pages::{INPUT_STEP, Pager};
 use super::turns::{self, DraftMessage};
 use super::{PromptManifest, PromptPart, WorkOrder, body, fence, signals};
-use crate::default_composer::{DOCUMENT, ROW};
+use crate::default_composer::{DOCUMENT_KEY, ROW_KEY};
 
 /// A provider's token overhead per message.
 const MESSAGE_TOKENS: u64 = 4;
@@ -84,10 +84,13 @@ pub(super) fn first_turn(
     pieces: &[PromptPiece],
     left_out: usize,
 ) -> Result<String, NotReady> {
-    let row = order.material.data.get(ROW).and_then(Json::as_object);
-    let body = row.map_or_else(|| body::render(pieces, order.material.ranking), fence::cells);
+    let row = order.material.data.get(ROW_KEY).and_then(Json::as_object);
+    let body = row.map_or_else(
+        || body::render(pieces, order.material.ranking),
+        fence::render_cells,
+    );
     let contract = order.contract(false);
-    let about = match order.material.words.get(DOCUMENT) {
+    let about = match order.material.words.get(DOCUMENT_KEY) {
         Some(name) if !order.roles.is_v1() => format!("The document {name}"),
         _ => order.roles.versioned_text("Input to work on"),
     };
@@ -172,9 +175,9 @@ impl<'a> RequestDraft<'a> {
     /// To leave space for the new conversation, old tool results are dropped until the draft is at half its
     /// limit. If the agent has tools, old chat turns and material are then dropped until it is at three
     /// quarters.
-    pub(super) fn fold(&mut self, limits: PromptLimits) {
+    pub(super) fn fold_into_recap(&mut self, limits: PromptLimits) {
         self.folded = self.later.len();
-        self.later.iter_mut().for_each(DraftMessage::fold);
+        self.later.iter_mut().for_each(DraftMessage::drop_provider_state);
         let target = limits.seen / 2;
         let mut excess = self.manifest().tokens().saturating_sub(target);
         while excess > 0 {
@@ -304,7 +307,7 @@ impl<'a> RequestDraft<'a> {
         };
         let tokens = estimate_tokens(piece.text.len()).max(1);
         let keep = usize::try_from(tokens.saturating_sub(excess + 1)).unwrap_or(0) * 4;
-        let is_cuttable = order.material.ranking == Ranking::ByQuestion;
+        let is_cuttable = order.material.ranking == PieceRanking::ByQuestion;
         if kept.ranking.is_empty() && is_cuttable && keep >= PIECE_BYTES_MIN {
             piece.text.truncate(piece.text.floor_char_boundary(keep));
             if let Some(text) = piece.data.get_mut("text") {
@@ -486,10 +489,10 @@ impl<'a> RequestDraft<'a> {
 fn rank_pieces(order: &WorkOrder) -> Vec<usize> {
     let pieces = &order.material.pieces;
     let mut ranking: Vec<usize> = (0..pieces.len()).collect();
-    if order.material.ranking == Ranking::ByQuestion {
+    if order.material.ranking == PieceRanking::ByQuestion {
         let question: BTreeSet<String> = words(&question(order));
         ranking.sort_by_cached_key(|index| {
-            let overlap = overlap_with(&question, &body::with_header(&pieces[*index]));
+            let overlap = overlap_with(&question, &body::text_with_header(&pieces[*index]));
             (std::cmp::Reverse(overlap), *index)
         });
     }

@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 /// its own hash. The search ends, because a text cannot contain more names than it has bytes.
 pub(super) fn name(text: &str) -> String {
     (0..=u64::MAX)
-        .map(|draw| candidate(text, draw))
+        .map(|draw| candidate_name(text, draw))
         .find(|name| !text.contains(name.as_str()))
         .unwrap_or_default()
 }
@@ -23,7 +23,7 @@ pub(super) fn short_name(text: &str) -> String {
     name
 }
 
-fn candidate(text: &str, draw: u64) -> String {
+fn candidate_name(text: &str, draw: u64) -> String {
     let digest = Digest::of_parts([text.as_bytes(), draw.to_le_bytes().as_slice()]);
     let first = u64::from_be_bytes(std::array::from_fn(|index| digest.as_bytes()[index]));
     format!("{first:016x}")
@@ -46,7 +46,7 @@ pub(super) fn wrap_in(name: &str, text: &str) -> String {
 }
 
 /// Renders a row's cells verbatim, each under a line with its column name. The marker of these lines occurs in no cell.
-pub(super) fn cells(row: &Map<String, Value>) -> String {
+pub(super) fn render_cells(row: &Map<String, Value>) -> String {
     let cells: Vec<[String; 2]> = row
         .iter()
         .map(|(column, value)| {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anthill_brief::brief::{Finding, Findings, Quote};
 use anthill_brief::limits::BriefLimits;
 use anthill_contracts::digest::{Blob, Digest};
-use anthill_contracts::job::artifact::body_of;
+use anthill_contracts::job::artifact::encode_body;
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::bundle::{Bundle, RoleRunner};
 use anthill_contracts::job::coverage::Coverage;
@@ -137,7 +137,7 @@ fn reading() -> WorkOrder {
 }
 
 fn writing(findings: Vec<Finding>) -> WorkOrder {
-    let report = Blob::new(body_of(&Findings { claims: findings }));
+    let report = Blob::new(encode_body(&Findings { claims: findings }));
     order("writer", material("writer", &task(None, vec![report]), vec![]))
 }
 
@@ -151,13 +151,13 @@ fn judging(findings: Vec<Finding>) -> WorkOrder {
     let composer = natives
         .composer_named("brief/findings")
         .expect("it is registered");
-    let work = body_of(&Findings { claims: findings });
+    let work = encode_body(&Findings { claims: findings });
     let material = composer.for_critic(&work).expect("there are claims");
     order("critic", material).for_critic(&spec(), &node(2))
 }
 
 fn prompts(order: &WorkOrder) -> Prompts {
-    order.clone().prompts().expect("the templates can be filled")
+    order.clone().into_prompts().expect("the templates can be filled")
 }
 
 fn request(order: &WorkOrder, turns: &[ConversationTurn]) -> ModelRequest {
@@ -328,7 +328,7 @@ fn failed_write_uses_versioned_wording_and_server_text() {
         (PromptVersion::V2, current),
     ] {
         assert_eq!(
-            v1::restore_outcome(&roles().as_of(version), failed(current)),
+            v1::reword_outcome(&roles().as_of(version), failed(current)),
             failed(start)
         );
     }
@@ -742,7 +742,7 @@ fn degradation_shortens_prompts_then_removes_network_tools() {
         (DegradationLevel::ShortPrompts, 500, 3),
         (DegradationLevel::OwnSources, 500, 2),
     ] {
-        let order = usual.clone().degraded(level);
+        let order = usual.clone().with_degradation(level);
         assert_eq!((order.context_tokens_max, order.tools.len()), (tokens, tools));
         assert_eq!(order.tools[0].name, "search");
     }

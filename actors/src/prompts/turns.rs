@@ -10,7 +10,7 @@ use anthill_contracts::job::document::Passage;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::{Message, ModelReply, ModelRequest};
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput, ToolRun, json_bytes};
-use anthill_text::line::shortened;
+use anthill_text::line::shorten;
 use minijinja::{Value, context};
 
 use super::pages::{Pager, Pages, TAKE_NOTES};
@@ -31,7 +31,7 @@ const STOP_SEARCHING: &str = "Your recent searches found nothing new, so make no
 
 /// Replaces the recorded result of a chat tool in prompts. From the original result, a small model would not
 /// realize that it must still reply.
-const ACCEPTED: &str =
+const DEFERRED_RESULT_TEXT: &str =
     "Accepted. It takes effect when this turn ends. Continue, and finish with a reply to the user.";
 
 /// Introduces the turns of earlier conversations in the first message of a new one.
@@ -78,7 +78,7 @@ impl DraftMessage {
     }
 
     /// Drops the provider's state, which is valid only in the conversation that produced it.
-    pub(super) fn fold(&mut self) {
+    pub(super) fn drop_provider_state(&mut self) {
         if let Message::Assistant { state, .. } = &mut self.message {
             *state = None;
         }
@@ -132,7 +132,7 @@ pub(super) struct TurnWriter<'a> {
 }
 
 /// Renders turns as messages. Providers reject a tool call without a result, so such a call gets a placeholder.
-pub(super) fn draft(turns: &[ConversationTurn], writer: &TurnWriter<'_>) -> Vec<DraftMessage> {
+pub(super) fn draft_messages(turns: &[ConversationTurn], writer: &TurnWriter<'_>) -> Vec<DraftMessage> {
     let roles = writer.roles;
     let last_reply = turns
         .iter()
@@ -148,7 +148,7 @@ pub(super) fn draft(turns: &[ConversationTurn], writer: &TurnWriter<'_>) -> Vec<
                 }
                 drafted.push(DraftMessage {
                     is_unread: Some(position) > last_reply && !roles.is_v1(),
-                    ..writer.result(*seq, call, output)
+                    ..writer.result_message(*seq, call, output)
                 });
             }
             ConversationTurn::Reply(reply) => {
@@ -176,7 +176,7 @@ pub(super) fn draft(turns: &[ConversationTurn], writer: &TurnWriter<'_>) -> Vec<
                 drafted.push(DraftMessage::new("summary", Message::user(summary)));
             }
             ConversationTurn::EarlierWrite(call) => {
-                let args = shortened(&call.args.to_string(), EXCERPT_CHARS_MAX);
+                let args = shorten(&call.args.to_string(), EXCERPT_CHARS_MAX);
                 let text = format!(
                     "You called {} {args}. It took effect, so do not call it again.",
                     call.tool
@@ -245,7 +245,7 @@ fn reply_message(reply: &ModelReply) -> DraftMessage {
 }
 
 impl TurnWriter<'_> {
-    fn result(&self, seq: u32, call: &ToolCall, output: &Arc<ToolOutput>) -> DraftMessage {
+    fn result_message(&self, seq: u32, call: &ToolCall, output: &Arc<ToolOutput>) -> DraftMessage {
         let is_v1 = self.roles.is_v1();
         let own = self.roles.own_tools().tools.get(&call.tool);
         let page = self.pager.zip(self.pages.get(&seq));
@@ -253,7 +253,7 @@ impl TurnWriter<'_> {
         let mut text = match own.map(|tool| &tool.run) {
             // A skill's text is instructions from the bundle, so it is not fenced as data.
             Some(ToolRun::SkillText(_)) if !is_v1 => shown.to_owned(),
-            None if !is_v1 && shown == DEFERRED => ACCEPTED.to_owned(),
+            None if !is_v1 && shown == DEFERRED => DEFERRED_RESULT_TEXT.to_owned(),
             _ => fence::wrap_in(&self.names.name_for(output), shown),
         };
         if !output.ok {
@@ -318,7 +318,7 @@ impl TurnWriter<'_> {
 }
 
 /// Whether a rejection concerns an answer's content rather than its format.
-pub(super) fn can_teach(violations: &[Violation]) -> bool {
+pub(super) fn is_content_rejection(violations: &[Violation]) -> bool {
     violations
         .iter()
         .any(|violation| violation.reason != ReasonCode::ContractViolation)
@@ -327,7 +327,7 @@ pub(super) fn can_teach(violations: &[Violation]) -> bool {
 fn rejection_message(violations: &[Violation], roles: &Roles, asks_for_lessons: bool) -> Message {
     // The default note asks for an answer in the same format, so the model would write the call as text again.
     if let [only] = violations
-        && text_calls::failure(only).is_some()
+        && text_calls::violation_to_failure(only).is_some()
     {
         return Message::user(&only.detail);
     }
@@ -345,7 +345,7 @@ fn rejection_message(violations: &[Violation], roles: &Roles, asks_for_lessons: 
     let flaws: Vec<Value> = flaws.into_iter().map(Value::from).collect();
     let told = roles.rejected(context! { flaws => flaws.as_slice() });
     let mut told = told.expect("the template is compiled in, and filled by a test");
-    if asks_for_lessons && can_teach(violations) {
+    if asks_for_lessons && is_content_rejection(violations) {
         told.extend(["\n\n", &roles.fragment("lessons").unwrap_or_default()]);
     }
     Message::user(told)
@@ -357,7 +357,7 @@ fn format_violation(violation: &Violation, roles: &Roles) -> String {
         return format!(
             "{}: {}",
             violation.reason,
-            shortened(&violation.detail, DETAIL_CHARS_MAX)
+            shorten(&violation.detail, DETAIL_CHARS_MAX)
         );
     }
     let detail = violation.detail.split_whitespace().collect::<Vec<_>>().join(" ");

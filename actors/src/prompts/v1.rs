@@ -11,11 +11,11 @@ const READ_BYTES_MAX: usize = 24 * 1024;
 pub(crate) const RETURNED_BYTES_MAX: usize = 16 * 1024;
 
 /// Converts a tool's result to the wording of version 1.
-pub(crate) fn restore_output(roles: &Roles, tool: &str, is_for_model: bool, output: &mut ToolOutput) {
+pub(crate) fn reword_output(roles: &Roles, tool: &str, is_for_model: bool, output: &mut ToolOutput) {
     let text = &mut output.text;
     let is_own = roles.own_tools().tools.contains_key(tool);
     if !output.ok && is_own {
-        restore_failure(roles, text);
+        reword_failure(roles, text);
     } else if !output.ok {
         *text = roles.versioned_text(std::mem::take(text));
     } else if !is_own {
@@ -36,20 +36,20 @@ pub(crate) fn restore_output(roles: &Roles, tool: &str, is_for_model: bool, outp
 }
 
 /// Converts a write's outcome to the wording of version 1.
-pub(crate) fn restore_outcome(roles: &Roles, mut outcome: WriteOutcome) -> WriteOutcome {
+pub(crate) fn reword_outcome(roles: &Roles, mut outcome: WriteOutcome) -> WriteOutcome {
     if let WriteOutcome::NoEffect(text)
     | WriteOutcome::NotSent(text)
     | WriteOutcome::Unknown(text)
     | WriteOutcome::Later { detail: text, .. } = &mut outcome
     {
-        restore_failure(roles, text);
+        reword_failure(roles, text);
     }
     outcome
 }
 
 /// Converts a bundle tool's failure to the wording of version 1. The text after the first colon comes from
 /// the tool and is left unchanged.
-fn restore_failure(roles: &Roles, text: &mut String) {
+fn reword_failure(roles: &Roles, text: &mut String) {
     let failure = text.trim_start_matches("the probe failed: ");
     let end = text.len() - failure.split_once(": ").map_or(0, |(_, own)| own.len());
     text.replace_range(..end, &roles.versioned_text(&text[..end]));

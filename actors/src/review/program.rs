@@ -14,7 +14,7 @@ use anthill_contracts::job::protocol::{CheckInput, CheckOutput, Objection};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::native::CheckVerdict;
 use anthill_contracts::ports::program::{
-    Exit, GOAL_VARIABLE, Process, ProcessEvent, Program, ProgramInput, ProgramIoFormat,
+    GOAL_VARIABLE, Process, ProcessEvent, Program, ProgramExit, ProgramInput, ProgramIoFormat,
 };
 use anthill_contracts::ports::tool::ToolOutput;
 use anthill_contracts::ports::workspace::Workspace;
@@ -43,13 +43,13 @@ pub(super) async fn check(
 ) -> Result<CheckVerdict, AgentFailure> {
     let (exit, said) =
         retry_if_killed(|| Box::pin(run(ports, author, program, input, workspace.clone()))).await?;
-    verdict(&exit, &said).map_err(|detail| check_failure(author, program, &detail))
+    parse_verdict(&exit, &said).map_err(|detail| check_failure(author, program, &detail))
 }
 
 /// Runs a program, and retries if it is killed by a signal, up to [`TRIES_MAX`] runs.
 async fn retry_if_killed<'a>(
-    run: impl Fn() -> BoxFuture<'a, Result<(Exit, Vec<u8>), AgentFailure>>,
-) -> Result<(Exit, Vec<u8>), AgentFailure> {
+    run: impl Fn() -> BoxFuture<'a, Result<(ProgramExit, Vec<u8>), AgentFailure>>,
+) -> Result<(ProgramExit, Vec<u8>), AgentFailure> {
     for _ in 1..TRIES_MAX {
         let (exit, said) = run().await?;
         if exit.signal.is_none() {
@@ -76,7 +76,7 @@ async fn run(
     program: &Program,
     input: &CheckInput,
     workspace: Option<Arc<dyn Workspace>>,
-) -> Result<(Exit, Vec<u8>), AgentFailure> {
+) -> Result<(ProgramExit, Vec<u8>), AgentFailure> {
     let failed = |detail: String| check_failure(author, program, &detail);
     let bytes = match (&input.work, program.speaks) {
         (Value::String(text), ProgramIoFormat::Text) => text.clone().into_bytes(),
@@ -99,7 +99,7 @@ async fn run(
 }
 
 /// Sends a check its input, and collects its output until it exits or exceeds the size limit.
-async fn collect_output(process: &mut dyn Process, bytes: Vec<u8>) -> Result<(Exit, Vec<u8>), String> {
+async fn collect_output(process: &mut dyn Process, bytes: Vec<u8>) -> Result<(ProgramExit, Vec<u8>), String> {
     let mut told = ProgramInput { bytes, is_last: true };
     let mut said = Vec::new();
     loop {
@@ -118,7 +118,7 @@ async fn collect_output(process: &mut dyn Process, bytes: Vec<u8>) -> Result<(Ex
 }
 
 /// Interprets a check's exit status and output. An error means that the check itself failed.
-fn verdict(exit: &Exit, said: &[u8]) -> Result<CheckVerdict, String> {
+fn parse_verdict(exit: &ProgramExit, said: &[u8]) -> Result<CheckVerdict, String> {
     let accepts = match exit.code {
         _ if exit.is_cut => return Err(exit.describe()),
         Some(0) => true,
@@ -147,7 +147,7 @@ fn verdict(exit: &Exit, said: &[u8]) -> Result<CheckVerdict, String> {
     }
     Ok(CheckVerdict {
         violations,
-        score_milli: score.map(milli),
+        score_milli: score.map(to_thousandths),
     })
 }
 
@@ -160,7 +160,7 @@ pub(super) fn worker_score(outcome: &Blob) -> Result<u32, AgentFailure> {
     let score = value["score"]
         .as_f64()
         .filter(|score| (0.0..=1.0).contains(score));
-    score.map(milli).ok_or_else(|| AgentFailure {
+    score.map(to_thousandths).ok_or_else(|| AgentFailure {
         reason: ReasonCode::ProgramFailed,
         detail: format!(
             "invalid result of the step `{}`: expected a `score` from 0 to 1",
@@ -175,7 +175,7 @@ pub(super) fn worker_score(outcome: &Blob) -> Result<u32, AgentFailure> {
     clippy::cast_sign_loss,
     reason = "a share has three digits"
 )]
-fn milli(score: f64) -> u32 {
+fn to_thousandths(score: f64) -> u32 {
     (score.clamp(0.0, 1.0) * 1000.0).round() as u32
 }
 

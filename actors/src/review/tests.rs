@@ -8,13 +8,13 @@ fn opinions_become_violations() {
         accept,
         reasons: reasons.iter().map(|reason| (*reason).to_owned()).collect(),
     };
-    assert_eq!(objections(&opinion(true, &["nice"])), vec![]);
-    let silent = objections(&opinion(false, &[" "]));
+    assert_eq!(opinion_violations(&opinion(true, &["nice"])), vec![]);
+    let silent = opinion_violations(&opinion(false, &[" "]));
     assert_eq!(
         silent[0].detail,
         "the reviewer did not accept the work and gave no reason"
     );
-    let many = objections(&opinion(false, &["no"; 20]));
+    let many = opinion_violations(&opinion(false, &["no"; 20]));
     assert_eq!(many.len(), REASONS_MAX);
     assert!(
         many.iter()
@@ -29,6 +29,8 @@ fn a_long_reason_is_truncated() {
         accept: false,
         reasons: vec![whole.clone(), format!("{whole}ä")],
     };
-    let details = objections(&opinion).into_iter().map(|violation| violation.detail);
+    let details = opinion_violations(&opinion)
+        .into_iter()
+        .map(|violation| violation.detail);
     assert_eq!(details.collect::<Vec<_>>(), [whole.clone(), whole]);
 }

@@ -16,7 +16,7 @@ use anthill_text::word::Language;
 pub const SHORTLIST_MAX: usize = 8;
 
 /// The fraction of the best similarity that a role needs to be compared by its outcomes.
-const SIMILAR_ENOUGH: f64 = 0.8;
+const SIMILARITY_RATIO_MIN: f64 = 0.8;
 
 /// The size of a card's Bloom filter in 64-bit words. With 25 terms, the false positive rate is 5%.
 const FILTER_WORDS: usize = 8;
@@ -47,7 +47,7 @@ impl RoleCard {
             "" => name.to_owned(),
             version => format!("{name}@{version}"),
         };
-        let terms = terms_of(&format!("{name} {} {}", role.description, card.tags.join(" ")));
+        let terms = hash_terms(&format!("{name} {} {}", role.description, card.tags.join(" ")));
         let mut filter = [0; FILTER_WORDS];
         for (word, bit) in terms.iter().copied().map(filter_position) {
             filter[word] |= bit;
@@ -114,7 +114,7 @@ pub fn shortlist<'a>(
         let similarity = f64::from_bits(bits);
         let card: &RoleCard = &cards[place];
         let is_out = list.admitted.len() == SHORTLIST_MAX
-            || best.is_some_and(|best| similarity < best * SIMILAR_ENOUGH)
+            || best.is_some_and(|best| similarity < best * SIMILARITY_RATIO_MIN)
             || similarity == 0.0 && !has_other_needs;
         if is_out && list.rejected.len() == SHORTLIST_MAX {
             break;
@@ -133,7 +133,7 @@ pub fn shortlist<'a>(
 }
 
 fn similarities(cards: &[RoleCard], about: &str) -> Vec<f64> {
-    let mut wanted = terms_of(about);
+    let mut wanted = hash_terms(about);
     wanted.truncate(u64::BITS as usize);
     let matches = |card: &RoleCard| {
         let found = wanted.iter().map(|term| u64::from(card.has_term(*term)));
@@ -163,7 +163,7 @@ const fn filter_position(term: u64) -> (usize, u64) {
     ((term >> 32) as usize % FILTER_WORDS, 1 << (term % 64))
 }
 
-fn terms_of(text: &str) -> Vec<u64> {
+fn hash_terms(text: &str) -> Vec<u64> {
     let hash = |term: String| {
         let mut hasher = DefaultHasher::new();
         term.hash(&mut hasher);

@@ -64,7 +64,7 @@ impl CacheSlot {
     }
 
     /// Marks a complete answer as cacheable, so that recording it fills the slot.
-    pub(super) fn fill(&self, reply: &mut ModelReply) {
+    pub(super) fn mark_cacheable(&self, reply: &mut ModelReply) {
         if matches!(reply.stop, StopReason::End | StopReason::ToolCalls) {
             let at = self.ports.clock.now();
             reply.cache = Some(Box::new(CacheUse::Stored {

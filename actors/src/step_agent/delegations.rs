@@ -27,7 +27,7 @@ impl QueuedDelegations {
     pub(super) fn for_program(running: &RunningProgram) -> Option<Self> {
         Some(Self {
             inbox: running.inbox.clone()?,
-            recorded: running.machine.recorded_requests(),
+            recorded: running.machine.unreplayed_requests(),
         })
     }
 
@@ -37,7 +37,7 @@ impl QueuedDelegations {
         let mut calls = Vec::new();
         loop {
             tokio::time::sleep(BATCH_GAP).await;
-            let queued = self.inbox.calls_of(DELEGATE);
+            let queued = self.inbox.queued_tool_calls(DELEGATE);
             if queued.len() <= calls.len() {
                 break;
             }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anthill_contracts::id::StepId;
-use anthill_contracts::job::conversation::{SteeringMessage, TurnStep, as_preface};
+use anthill_contracts::job::conversation::{SteeringMessage, TurnStep, format_preface};
 use anthill_contracts::ports::conversations::{TextChange, TurnHost};
 use anthill_contracts::ports::model::{DeltaSink, ModelDelta, ModelRequest, StopReason};
 use anthill_contracts::ports::tool::ToolOutput;
@@ -44,7 +44,9 @@ impl AgentState {
     pub(super) fn reset_live_text(&self) -> Option<DeltaSink> {
         let (host, turns) = self.reply_context().filter(|_| self.streams_reply())?;
         let preface = turns.iter().filter_map(|turn| match turn {
-            ConversationTurn::Reply(reply) if !reply.tool_calls.is_empty() => Some(as_preface(&reply.text)),
+            ConversationTurn::Reply(reply) if !reply.tool_calls.is_empty() => {
+                Some(format_preface(&reply.text))
+            }
             _ => None,
         });
         let start = TextChange {

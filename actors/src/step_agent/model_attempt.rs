@@ -123,7 +123,7 @@ struct JournalingAdmission {
 }
 
 impl JournalingAdmission {
-    fn announce(&self) {
+    fn report_sending_once(&self) {
         self.is_announced
             .call_once(|| (self.step.on_sending)(self.lowered));
     }
@@ -134,7 +134,7 @@ impl RequestScheduler for JournalingAdmission {
         Box::pin(async {
             let next = self.inner.next().await;
             // Write the journal while the request waits for a provider slot, not while it holds one.
-            self.announce();
+            self.report_sending_once();
             next
         })
     }
@@ -145,7 +145,7 @@ impl RequestScheduler for JournalingAdmission {
 
     fn on_record(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            self.announce();
+            self.report_sending_once();
             self.step.recorded.wait().await;
             self.inner.on_record().await;
         })

@@ -105,7 +105,7 @@ impl AgentState {
             match sending.send(&gate, &origin, &OnceLock::new()).await {
                 Ok(mut reply) => {
                     if let (Some(cache), Ok(reply)) = (cache, &mut reply) {
-                        cache.fill(reply);
+                        cache.mark_cacheable(reply);
                     }
                     replied(reply)
                 }
@@ -217,12 +217,12 @@ impl AgentState {
             }
             Err(error) => {
                 self.withdraw_call(step_id);
-                return self.give_up(&error).map(|()| None);
+                return self.report_model_error(&error).map(|()| None);
             }
         };
         if let Some(error) = reply.error() {
             self.record_failed_try(step_id, Arc::clone(&reply))?;
-            return self.give_up(error).map(|()| None);
+            return self.report_model_error(error).map(|()| None);
         }
         if let AgentStage::Program(_) = self.stage {
             return self.on_program_replied(step_id, &reply).map(|()| None);
@@ -236,7 +236,7 @@ impl AgentState {
             && matches!(&self.stage, AgentStage::Model(machine) if machine.prompts().lower_limit(machine.turns()).is_some())
     }
 
-    fn give_up(&mut self, error: &ModelError) -> Result<(), ActorProcessingErr> {
+    fn report_model_error(&mut self, error: &ModelError) -> Result<(), ActorProcessingErr> {
         let news = match error.clone() {
             ModelError::FallBack { from, to } => AgentEvent::FallsBack { from, to },
             error => {
@@ -321,7 +321,7 @@ async fn reusable_reply(
     request: &Arc<ModelRequest>,
 ) -> Option<ModelReply> {
     match recording {
-        Some(recording) => Box::pin(recording.reply(task_id, request)).await,
+        Some(recording) => Box::pin(recording.take_reply(task_id, request)).await,
         None => cache?.find().await,
     }
 }

@@ -68,7 +68,7 @@ impl From<&ModelError> for PlainCallError {
     }
 }
 
-fn invalid(detail: &str) -> PlainCallError {
+fn invalid_call_error(detail: &str) -> PlainCallError {
     PlainCallError::Failed(AgentFailure {
         reason: ReasonCode::ContractViolation,
         detail: format!("{}: {detail}", codes::REQUEST_INVALID.id),
@@ -108,7 +108,7 @@ impl CallTask<'_> {
         let mut raw = question
             .raw
             .take()
-            .ok_or_else(|| invalid("the call has no request"))?;
+            .ok_or_else(|| invalid_call_error("the call has no request"))?;
         raw.resolved.is_plain_call = true;
         let history = ReferenceResolver {
             store: Arc::clone(self.store),
@@ -158,12 +158,12 @@ impl CallTask<'_> {
     /// Converts a request to the form that its provider accepts.
     fn for_provider(&self, request: &Arc<ModelRequest>) -> Result<Arc<ModelRequest>, PlainCallError> {
         let Some(question) =
-            translate_to_question(request, self.models).map_err(|detail| invalid(&detail))?
+            translate_to_question(request, self.models).map_err(|detail| invalid_call_error(&detail))?
         else {
             return Ok(Arc::clone(request));
         };
         if let Some(detail) = question_error(&question, &request.model, self.models) {
-            return Err(invalid(&detail));
+            return Err(invalid_call_error(&detail));
         }
         Ok(Arc::new(ModelRequest {
             model: request.model.clone(),

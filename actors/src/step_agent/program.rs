@@ -14,7 +14,7 @@ use anthill_contracts::job::protocol::{Begin, ProgramMessage, RuntimeMessage, To
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::signal::{CHECK_SOURCE, PROPOSALS_PER_RUN_MAX, Proposal};
 use anthill_contracts::ports::model::ModelDelta;
-use anthill_contracts::ports::program::{Exit, Process, ProcessEvent, ProgramInput, summarize_stderr};
+use anthill_contracts::ports::program::{Process, ProcessEvent, ProgramExit, ProgramInput, summarize_stderr};
 use anthill_contracts::ports::tool::ToolOutput;
 use anthill_endpoint::references::tool_call_key;
 use anthill_otp::mailbox::Envelope;
@@ -171,7 +171,7 @@ impl AgentState {
         });
     }
 
-    pub(super) fn on_filtered(
+    pub(super) fn on_filter_ended(
         &mut self,
         written: Vec<u8>,
         heard: ProcessEvent,
@@ -286,8 +286,8 @@ impl AgentState {
         // Drop a process that has exited. Its exit status already includes its standard error.
         running.process = (!matches!(output, ProcessEvent::Ended(_))).then_some(process);
         running.time_left = running.time_left.saturating_sub(elapsed);
-        let has_steps =
-            running.machine.next_id() != StepId::derive(self.arguments.key.task_id, self.arguments.next_seq);
+        let has_steps = running.machine.next_step_id()
+            != StepId::derive(self.arguments.key.task_id, self.arguments.next_seq);
         let line = match (output, running.inbox.as_ref().and_then(|inbox| inbox.loss())) {
             // Count a lost worker as a crash only if the task made no progress, because only then is the task
             // itself a likely cause.
@@ -398,11 +398,11 @@ impl AgentState {
             ProgramMessage::Fail(failure) if failure.pause => self.report_final(AgentEvent::Failed {
                 failure: AgentFailure {
                     reason: ReasonCode::Diverged,
-                    detail: shortened(&failure.message),
+                    detail: truncate_detail(&failure.message),
                     concerns_job: true,
                 },
             }),
-            ProgramMessage::Fail(failure) if failure.again => Err(shortened(&failure.message).into()),
+            ProgramMessage::Fail(failure) if failure.again => Err(truncate_detail(&failure.message).into()),
             ProgramMessage::Fail(failure) => self.fail(&self.with_hint(&failure.message)),
         }
     }
@@ -496,19 +496,19 @@ impl AgentState {
             }
             Some(StepAction::CallModel(request)) => self.send_model_request(step_id, request),
             Some(StepAction::CallTool(call, call_id)) => match running.steps.outcome.take() {
-                Some(output) => self.on_program_tool(step_id, &Arc::new(output)),
+                Some(output) => self.on_program_tool_ended(step_id, &Arc::new(output)),
                 None => self.start_tool_call(step_id, call, call_id),
             },
             None => Ok(()),
         }
     }
 
-    pub(super) fn on_program_tool(
+    pub(super) fn on_program_tool_ended(
         &mut self,
         step_id: StepId,
         output: &Arc<ToolOutput>,
     ) -> Result<(), ActorProcessingErr> {
-        let Some((seq, StepAction::CallTool(call, call_id))) = self.step_ended(step_id) else {
+        let Some((seq, StepAction::CallTool(call, call_id))) = self.finish_program_step(step_id) else {
             return Ok(());
         };
         let mut recorded = Arc::clone(output);
@@ -547,7 +547,7 @@ impl AgentState {
         }
     }
 
-    fn step_ended(&mut self, step_id: StepId) -> Option<(u32, StepAction)> {
+    fn finish_program_step(&mut self, step_id: StepId) -> Option<(u32, StepAction)> {
         match &mut self.stage {
             AgentStage::Program(running) => running.machine.finish_step(step_id),
             AgentStage::Preparing | AgentStage::Model(_) => None,
@@ -559,7 +559,7 @@ impl AgentState {
         let AgentStage::Program(running) = &mut self.stage else {
             return;
         };
-        let step_id = running.machine.next_id();
+        let step_id = running.machine.next_step_id();
         let lessons = running.proposed_lessons.clone();
         let process = running.process.take();
         let behavior = Arc::clone(&self.arguments.behavior);
@@ -660,8 +660,8 @@ impl AgentState {
         detail: &str,
     ) -> Result<(), ActorProcessingErr> {
         let detail = match &mut self.stage {
-            AgentStage::Program(running) => running.detail_with_stderr(shortened(detail)),
-            AgentStage::Preparing | AgentStage::Model(_) => shortened(detail),
+            AgentStage::Program(running) => running.detail_with_stderr(truncate_detail(detail)),
+            AgentStage::Preparing | AgentStage::Model(_) => truncate_detail(detail),
         };
         self.report_final(AgentEvent::Failed {
             failure: AgentFailure {
@@ -683,7 +683,7 @@ fn is_check(message: &ProgramMessage) -> bool {
 }
 
 /// Returns the error for a program killed by a signal. The agent then crashes, and the lead starts another attempt.
-fn killed_error(exit: &Exit) -> ActorProcessingErr {
+fn killed_error(exit: &ProgramExit) -> ActorProcessingErr {
     format!("its program exited before finishing, with {}", exit.describe()).into()
 }
 
@@ -715,7 +715,7 @@ fn with_stderr(detail: String, complaint: &str) -> String {
     }
 }
 
-fn shortened(detail: &str) -> String {
+fn truncate_detail(detail: &str) -> String {
     detail.chars().take(DETAIL_CHARS_MAX).collect()
 }
 

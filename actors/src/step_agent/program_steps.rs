@@ -56,7 +56,7 @@ impl AgentState {
         let AgentStage::Program(running) = &mut self.stage else {
             return Ok(());
         };
-        let Some(answers) = running.machine.resume(answered.replies, &calls) else {
+        let Some(answers) = running.machine.skip_answered(answered.replies, &calls) else {
             return self.reject_question(
                 "the record lacks requests of this run: start from the beginning".to_owned(),
             );

@@ -47,9 +47,9 @@ impl Recording {
 
     /// Adds a task's recorded steps. `taken` holds the steps that it has already completed in the fork. If they include
     /// a live model call, nothing is added.
-    pub fn add(&mut self, task_id: TaskId, steps: &[StepRecord], taken: &[StepRecord]) {
+    pub fn add_task(&mut self, task_id: TaskId, steps: &[StepRecord], taken: &[StepRecord]) {
         let is_live = |step: &StepRecord| {
-            is_model(step) && !step.details.as_ref().is_some_and(|details| details.cached)
+            is_model_step(step) && !step.details.as_ref().is_some_and(|details| details.cached)
         };
         if !taken.iter().any(is_live) {
             let remaining = Mutex::new((taken.len()..steps.len()).collect());
@@ -65,10 +65,14 @@ impl Recording {
     }
 
     /// Returns the recorded answer to a request, which is charged as one step and no tokens.
-    pub(super) async fn reply(&self, task_id: TaskId, request: &Arc<ModelRequest>) -> Option<ModelReply> {
+    pub(super) async fn take_reply(
+        &self,
+        task_id: TaskId,
+        request: &Arc<ModelRequest>,
+    ) -> Option<ModelReply> {
         let asked = request_digest(request)?;
         loop {
-            let reply: ModelReply = self.take(task_id, asked).await?;
+            let reply: ModelReply = self.take_matching(task_id, asked).await?;
             if !reply.is_lost() {
                 return Some(cached_reply(reply));
             }
@@ -77,7 +81,7 @@ impl Recording {
 
     /// Returns the recorded outcome of a read. Built-in and changed tools run again, because they read the fork's own
     /// state.
-    pub(super) async fn output(
+    pub(super) async fn take_output(
         &self,
         task_id: TaskId,
         call: &ToolCall,
@@ -86,13 +90,13 @@ impl Recording {
         if !is_own_step && !self.unchanged_tools.contains(&call.tool) {
             return None;
         }
-        self.take(task_id, Digest::of(&serde_json::to_vec(call).ok()?))
+        self.take_matching(task_id, Digest::of(&serde_json::to_vec(call).ok()?))
             .await
     }
 
     /// Consumes the earliest remaining step with this request. If none matches, discards all of the task's remaining
     /// steps.
-    async fn take<T: DeserializeOwned>(&self, task_id: TaskId, asked: Digest) -> Option<T> {
+    async fn take_matching<T: DeserializeOwned>(&self, task_id: TaskId, asked: Digest) -> Option<T> {
         let task = self
             .tasks
             .get(&task_id)
@@ -118,7 +122,7 @@ impl Recording {
         let mut reader = RequestReader::new(Arc::clone(&self.store));
         let mut hashes = Vec::new();
         for step in steps {
-            hashes.push(if is_model(step) {
+            hashes.push(if is_model_step(step) {
                 let request = reader.read(step.request).await.ok();
                 request.and_then(|request| request_digest(&Arc::new(request.clone())))
             } else {
@@ -140,7 +144,7 @@ impl RecordedTask {
     }
 }
 
-const fn is_model(step: &StepRecord) -> bool {
+const fn is_model_step(step: &StepRecord) -> bool {
     matches!(step.kind, StepKind::Model { .. })
 }
 

@@ -90,9 +90,9 @@ fn not_found(field: &str, id: &str, code: &str) -> ResolveRejection {
 
 /// The reasoning state of the responses that a request references by ID. Knowing the ID proves that they belong to the
 /// caller.
-type NamedStates = BTreeMap<Digest, ProviderState>;
+type ReferencedStates = BTreeMap<Digest, ProviderState>;
 
-fn remember_state(named: &mut NamedStates, reply: &ModelReply) {
+fn remember_state(named: &mut ReferencedStates, reply: &ModelReply) {
     if let Some((call, state)) = reply.tool_calls.first().zip(reply.state.clone()) {
         named.insert(tool_call_key(&call.call, &call.tool, &call.args), state);
     }
@@ -113,11 +113,11 @@ fn check_size(bytes: usize) -> Result<(), ResolveRejection> {
 impl ReferenceResolver {
     /// Resolves all of a request's references, and measures its size.
     pub(super) async fn resolve(mut self, request: &mut RawRequest) -> Result<(), ResolveRejection> {
-        let mut named = NamedStates::new();
+        let mut named = ReferencedStates::new();
         if request.api == ModelApi::Responses {
             let has_references = request.items.iter().any(|item| parse_reference(item).is_some());
             if has_references || previous_response(request).is_some() {
-                let items = self.conversation(request, &mut named).await?;
+                let items = self.load_conversation(request, &mut named).await?;
                 request.resolved.items = Some(self.resolve_items(items, &mut named).await?);
             }
         }
@@ -142,7 +142,7 @@ impl ReferenceResolver {
                 // ID is random.
                 Some(state) if has_random_id(&call) => state,
                 _ => self
-                    .find(keys.key(&call, position))
+                    .find_reply(keys.key(&call, position))
                     .await?
                     .and_then(|reply| reply.state),
             };
@@ -154,10 +154,10 @@ impl ReferenceResolver {
     }
 
     /// Returns the items of the responses that a request continues, followed by its own.
-    async fn conversation(
+    async fn load_conversation(
         &self,
         request: &RawRequest,
-        named: &mut NamedStates,
+        named: &mut ReferencedStates,
     ) -> Result<Vec<String>, ResolveRejection> {
         let mut reader = RequestReader::new(Arc::clone(&self.store));
         let mut turns = vec![client_items(request)];
@@ -165,7 +165,7 @@ impl ReferenceResolver {
         let mut previous = previous_response(request);
         while let Some(id) = previous.take() {
             let missing = || not_found("previous_response_id", &id, "previous_response_not_found");
-            let reply = self.find(id_key(&id)).await?.ok_or_else(missing)?;
+            let reply = self.find_reply(id_key(&id)).await?.ok_or_else(missing)?;
             remember_state(named, &reply);
             let body = reply
                 .raw
@@ -190,7 +190,7 @@ impl ReferenceResolver {
     async fn resolve_items(
         &self,
         items: Vec<String>,
-        named: &mut NamedStates,
+        named: &mut ReferencedStates,
     ) -> Result<Vec<String>, ResolveRejection> {
         let mut known = BTreeMap::new();
         let mut filled = Vec::with_capacity(items.len());
@@ -202,7 +202,7 @@ impl ReferenceResolver {
             };
             if !known.contains_key(&reference.id) {
                 known.extend(
-                    self.find(id_key(&reference.id))
+                    self.find_reply(id_key(&reference.id))
                         .await?
                         .iter()
                         .inspect(|reply| remember_state(named, reply))
@@ -224,7 +224,7 @@ impl ReferenceResolver {
         Ok(filled)
     }
 
-    async fn find(&self, name: Digest) -> Result<Option<ModelReply>, UserError> {
+    async fn find_reply(&self, name: Digest) -> Result<Option<ModelReply>, UserError> {
         // A task may reference its own latest response. Pass a dummy job ID, so that the lookup waits until
         // the tables of every job, including this one, are up to date.
         match self

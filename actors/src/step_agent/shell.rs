@@ -157,7 +157,7 @@ impl Actor for StepAgent {
                     written,
                     heard,
                     complaint,
-                } => state.on_filtered(written, heard, complaint).map(|()| None)?,
+                } => state.on_filter_ended(written, heard, complaint).map(|()| None)?,
                 AgentMessage::WorkValidated {
                     composed,
                     process,
@@ -247,7 +247,7 @@ impl AgentState {
             return self.report_final(AgentEvent::Failed { failure }).map(|()| None);
         }
         if let AgentStage::Program(_) = self.stage {
-            return self.on_program_tool(step_id, &output).map(|()| None);
+            return self.on_program_tool_ended(step_id, &output).map(|()| None);
         }
         Ok(self.advance(LoopInput::ToolEnded(step_id, output)))
     }
@@ -299,7 +299,7 @@ impl AgentState {
             AgentStage::Preparing | AgentStage::Program(_) => (0, 0),
             AgentStage::Model(machine) => (machine.invalid_answers(), machine.text_calls()),
         };
-        if let Some(failure) = violations.first().and_then(text_calls::failure) {
+        if let Some(failure) = violations.first().and_then(text_calls::violation_to_failure) {
             // Retry even if the role allows no revisions, because the model has not answered yet.
             return match cut_off.or((written >= self.arguments.rounds_max.clamp(1, 2)).then_some(failure)) {
                 Some(failure) => self.report_final(AgentEvent::Failed { failure }).map(|()| None),
@@ -343,7 +343,7 @@ impl AgentState {
                 failure: self.budget_failure(dimension),
             }),
             LoopAction::Stalled(seen) => self.report_final(AgentEvent::Failed {
-                failure: stall::failure(seen),
+                failure: stall::stall_failure(seen),
             }),
         }
     }
@@ -434,7 +434,7 @@ impl AgentState {
                 Err(failure) => (None, None, Some(failure)),
             },
             NextAction::Conclude(answer) => (None, Some(answer), None),
-            NextAction::Stalled(seen) => (None, None, Some(stall::failure(seen))),
+            NextAction::Stalled(seen) => (None, None, Some(stall::stall_failure(seen))),
         };
         self.report_step(step.step_id, step.seq, &step.outcome, next)?;
         if let Some(answer) = answer_given {
@@ -524,7 +524,7 @@ impl AgentState {
         let step = StepRecord {
             step_id,
             seq,
-            phase: phase_of(self.arguments.key.kind),
+            phase: step_phase(self.arguments.key.kind),
             round: self.arguments.round,
             kind,
             request: request.body.digest(),
@@ -561,7 +561,7 @@ impl AgentState {
             AgentEvent::Failed { .. } | AgentEvent::Blocked(_) => "failed",
             _ => "done",
         };
-        metrics::agent(self.arguments.key.kind.as_str(), outcome);
+        metrics::record_finished_agent(self.arguments.key.kind.as_str(), outcome);
         if outcome == "done" && news != AgentEvent::Stopped && !self.arguments.ports.roles.is_v1() {
             let mut warnings = Vec::from_iter(self.arguments.behavior.warning());
             if let AgentStage::Model(machine) = &self.stage {
@@ -624,7 +624,7 @@ fn not_started_failure() -> AgentFailure {
 }
 
 /// Returns the phase in which an agent's steps are recorded.
-const fn phase_of(kind: AgentKind) -> StepPhase {
+const fn step_phase(kind: AgentKind) -> StepPhase {
     match kind {
         AgentKind::Worker | AgentKind::Planner => StepPhase::Work,
         AgentKind::Critic => StepPhase::Review,

@@ -16,7 +16,7 @@ use anthill_contracts::job::wait::{DELEGATE, LEAD_TOOLS};
 use anthill_contracts::ports::mcp::{ANSWER_PREFIX, has_answers};
 use anthill_contracts::ports::tool::{ToolCall, ToolContext, ToolOutput, ToolRun, WriteOutcome};
 use anthill_otp::mailbox::Envelope;
-use anthill_text::line::shortened;
+use anthill_text::line::shorten;
 use ractor::{ActorProcessingErr, ActorRef};
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
@@ -32,7 +32,7 @@ use crate::prompts::v1;
 use crate::{claims, metrics};
 
 /// Maximum size of a result from the lead, such as a subtask's report.
-const RETURNED_BYTES_MAX: usize = 1024 * 1024;
+const LEAD_RESULT_BYTES_MAX: usize = 1024 * 1024;
 
 /// Maximum number of later writes that a replayed result lists.
 const LISTED_WRITES_MAX: usize = 10;
@@ -113,7 +113,7 @@ impl AgentState {
             && !caller.ports.rules.may_apply(&call.tool)
         {
             let reading = async move {
-                let output = caller.read(&call, None).await;
+                let output = caller.run_read(&call, None).await;
                 output.map_or_else(AgentMessage::blocked, |output| tool_ended(step_id, output))
             };
             self.spawn(span, reading);
@@ -123,13 +123,13 @@ impl AgentState {
             following: self.following_delegations(is_for_lead && call.tool == DELEGATE),
             call_id,
             call,
-            reason: self.reason().to_owned(),
+            reason: self.call_reason().to_owned(),
             refusal: rejection.map(|rejection| rejection.text),
             question: None,
             declared_step,
             loaded: None,
         });
-        self.follow_lead(span, caller, intent);
+        self.spawn_lead_exchange(span, caller, intent);
         Ok(())
     }
 
@@ -141,7 +141,7 @@ impl AgentState {
         }
     }
 
-    fn follow_lead(&mut self, span: Span, caller: ToolCallRunner, mut intent: Arc<CallIntent>) {
+    fn spawn_lead_exchange(&mut self, span: Span, caller: ToolCallRunner, mut intent: Arc<CallIntent>) {
         let delegations = match &self.stage {
             AgentStage::Program(running)
                 if intent.call.tool == DELEGATE && intent.declared_step.is_none() =>
@@ -162,7 +162,7 @@ impl AgentState {
                 Arc::make_mut(&mut intent).following = delegations.gather(caller.step_id).await;
             }
             caller
-                .follow(lead, intent)
+                .follow_orders(lead, intent)
                 .await
                 .unwrap_or_else(AgentMessage::blocked)
         });
@@ -184,7 +184,7 @@ impl AgentState {
     }
 
     /// Returns the agent's reason for its current call.
-    fn reason(&self) -> &str {
+    fn call_reason(&self) -> &str {
         match &self.stage {
             AgentStage::Preparing => "",
             AgentStage::Model(machine) => machine.last_text(),
@@ -206,7 +206,7 @@ impl AgentState {
         if offered.contains(&tool) {
             return None;
         }
-        metrics::refused_action(&self.arguments.origin.tenant, "allow_list");
+        metrics::record_refused_action(&self.arguments.origin.tenant, "allow_list");
         let name: String = tool.chars().take(64).collect();
         let text = match offered.as_slice() {
             [] => format!("the role may not call a tool `{name}`, nor any other"),
@@ -251,13 +251,13 @@ struct ToolCallRunner {
 
 impl ToolCallRunner {
     /// Follows the lead's orders until one ends the exchange.
-    async fn follow(
+    async fn follow_orders(
         self,
         mut lead: LeadChannel,
         mut intent: Arc<CallIntent>,
     ) -> Result<AgentMessage, Box<Blocker>> {
         loop {
-            let turn = self.attempt(&mut lead, &intent);
+            let turn = self.attempt_write(&mut lead, &intent);
             // Send the intent only after acquiring the slots, so that the lead decides and journals the write
             // immediately before it runs.
             let (order, mut question) = if self.may_write {
@@ -285,7 +285,7 @@ impl ToolCallRunner {
                     }
                 },
                 CallOrder::Read { edit } => {
-                    let mut output = self.read(&intent.call, edit).await?;
+                    let mut output = self.run_read(&intent.call, edit).await?;
                     question = output.question.take();
                     if question.is_none() {
                         return Ok(tool_ended(self.step_id, output));
@@ -333,7 +333,11 @@ impl ToolCallRunner {
 
     /// Sends the intent to the lead, then sends or probes the write at most once. Returns the next order and
     /// the tool's question, if any.
-    async fn attempt(&self, lead: &mut LeadChannel, intent: &Arc<CallIntent>) -> (CallOrder, Option<String>) {
+    async fn attempt_write(
+        &self,
+        lead: &mut LeadChannel,
+        intent: &Arc<CallIntent>,
+    ) -> (CallOrder, Option<String>) {
         match lead.request(AgentEvent::CallRequested(Arc::clone(intent))).await {
             CallOrder::Write { step, key, edit } => {
                 let context = ToolContext {
@@ -343,7 +347,7 @@ impl ToolCallRunner {
                 let call = with_edit(&intent.call, edit.as_deref());
                 self.ports.gate.wait_for_lease().await;
                 let outcome = match &self.program {
-                    None => v1::restore_outcome(
+                    None => v1::reword_outcome(
                         &self.ports.roles,
                         self.ports.executor.write(context, call, step).await,
                     ),
@@ -377,10 +381,10 @@ impl ToolCallRunner {
         }
     }
 
-    async fn read(&self, call: &ToolCall, edit: Option<Arc<Value>>) -> Result<ToolOutput, Box<Blocker>> {
+    async fn run_read(&self, call: &ToolCall, edit: Option<Arc<Value>>) -> Result<ToolOutput, Box<Blocker>> {
         if let Some(recording) = &self.ports.recording
             && let Some(output) =
-                Box::pin(recording.output(self.context.task_id, call, self.program.is_some())).await
+                Box::pin(recording.take_output(self.context.task_id, call, self.program.is_some())).await
         {
             return Ok(output);
         }
@@ -398,7 +402,7 @@ impl ToolCallRunner {
             .await?;
         output.note = edit.as_deref().map(edit_note);
         if self.ports.roles.is_v1() && self.program.is_none() {
-            v1::restore_output(
+            v1::reword_output(
                 &self.ports.roles,
                 &call.tool,
                 !self.context.needs_whole,
@@ -421,7 +425,7 @@ impl ToolCallRunner {
         for (tool, arguments) in writes.into_iter().skip(skipped) {
             let blob = self.ports.store.blob(arguments).await.ok();
             let arguments = String::from_utf8_lossy(blob.as_ref().map_or(&[], |blob| blob.bytes()));
-            lines.push(format!("- {tool} {}", shortened(&arguments, LISTED_CHARS_MAX)));
+            lines.push(format!("- {tool} {}", shorten(&arguments, LISTED_CHARS_MAX)));
         }
         lines.join("\n")
     }
@@ -437,7 +441,7 @@ impl ToolCallRunner {
         let bytes_max = if is_v1 {
             v1::RETURNED_BYTES_MAX
         } else {
-            RETURNED_BYTES_MAX
+            LEAD_RESULT_BYTES_MAX
         };
         if !self.context.needs_whole && output.text.len() > bytes_max {
             output.text.truncate(output.text.floor_char_boundary(bytes_max));

@@ -8,7 +8,7 @@
 use anthill_contracts::codes::{self, Code};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::{ModelReply, StopReason};
-use anthill_text::line::shortened;
+use anthill_text::line::shorten;
 
 use crate::agent::AgentFailure;
 
@@ -67,7 +67,7 @@ impl ReplyEnding {
             },
             StopReason::Context => Self::ContextFull,
             StopReason::Refusal => Self::Refused {
-                message: shortened(&reply.text, REFUSAL_CHARS_MAX),
+                message: shorten(&reply.text, REFUSAL_CHARS_MAX),
             },
             StopReason::Filtered => Self::Filtered,
             StopReason::SchemaFailure => Self::Discarded,

@@ -11,16 +11,16 @@ use anthill_bundle::roles::ReadyRole;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::plan::{ArgumentSource, PlanNode};
 use anthill_contracts::job::protocol::{ProgramFailure, ProgramMessage, RuntimeMessage, ToolCallRequest};
-use anthill_contracts::job::state::{APPLYING, UNDOING};
+use anthill_contracts::job::state::{APPLY_NODE, UNDO_NODE};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::native::PromptMaterial;
-use anthill_contracts::ports::program::{Exit, Process, ProcessEvent, ProgramInput};
+use anthill_contracts::ports::program::{Process, ProcessEvent, ProgramExit, ProgramInput};
 use anthill_contracts::ports::tool::ToolSpec;
 use futures::future::BoxFuture;
 use serde_json::{Map, Value};
 
 use super::program::{begin_message, load_replay_log};
-use super::{NodeOutput, WorkerBehavior, load_outputs, missing_component};
+use super::{NodeOutput, WorkerBehavior, load_outputs, missing_component_failure};
 use crate::dispatch::DRAFT_RESULT;
 use crate::step_agent::{AgentPorts, PreparedWork, StartedProgram};
 
@@ -44,14 +44,14 @@ pub(super) async fn start(
 ) -> Result<PreparedWork, AgentFailure> {
     let task = &behavior.task;
     let tool = ports.tools.iter().find(|tool| tool.name == name);
-    let tool = tool.ok_or_else(|| missing_component(role, Some(name)))?;
+    let tool = tool.ok_or_else(|| missing_component_failure(role, Some(name)))?;
     let mut made = load_values(ports, &task.node_outputs).await?;
-    if let Some(Value::String(patch)) = made.get("patch").filter(|_| task.node.id == APPLYING) {
+    if let Some(Value::String(patch)) = made.get("patch").filter(|_| task.node.id == APPLY_NODE) {
         // Split the patch into lines, so that approvers see it as a readable list.
         made.insert("patch".to_owned(), patch.split('\n').collect());
     }
     if task.spec.draft {
-        fill_in_drafts(&task.node, &mut made);
+        fill_draft_placeholders(&task.node, &mut made);
     }
     let args = resolve_arguments(&task.node, tool, &made, &task.spec.all_params().into());
     let args = args.map_err(|detail| AgentFailure {
@@ -63,9 +63,9 @@ pub(super) async fn start(
     // Repeat calls whose outcome is unknown. This is safe because only reads can end that way.
     past.answers
         .retain(|known| !matches!(known.answer, RuntimeMessage::Result { unknown: true, .. }));
-    let reason = match made.get("args").filter(|_| task.node.id == UNDOING) {
+    let reason = match made.get("args").filter(|_| task.node.id == UNDO_NODE) {
         Some(undone) => format!("it undoes the call with the arguments {undone}"),
-        None if task.node.id == APPLYING => "the job asks for its patch to be applied".to_owned(),
+        None if task.node.id == APPLY_NODE => "the job asks for its patch to be applied".to_owned(),
         None => format!("the plan calls it in node `{}`", task.node.id),
     };
     let call = ToolCallRequest {
@@ -103,7 +103,7 @@ async fn load_values(
 
 /// Inserts a placeholder for each argument that the node takes from the result of a draft write, which was
 /// recorded but never executed.
-fn fill_in_drafts(node: &PlanNode, made: &mut BTreeMap<String, Value>) {
+fn fill_draft_placeholders(node: &PlanNode, made: &mut BTreeMap<String, Value>) {
     let drafted: Value = serde_json::from_str(DRAFT_RESULT).unwrap_or_default();
     for (name, value) in made.iter_mut().filter(|(_, value)| **value == drafted) {
         for written in node.take.values() {
@@ -208,9 +208,9 @@ impl SingleCallProgram {
 impl Process for SingleCallProgram {
     fn exchange(&mut self, input: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
         if input.is_last {
-            let exit = Exit {
+            let exit = ProgramExit {
                 code: Some(0),
-                ..Exit::default()
+                ..ProgramExit::default()
             };
             return Box::pin(std::future::ready(ProcessEvent::Ended(exit)));
         }

@@ -10,7 +10,7 @@ use anthill_contracts::job::bundle::RoleSpec;
 use anthill_contracts::job::plan::PlanNode;
 use anthill_contracts::job::shape::NodePurpose;
 use anthill_contracts::job::spec::JobSpec;
-use anthill_text::line::shortened;
+use anthill_text::line::shorten;
 
 use crate::prompts::{fence, prompt_tokens_max};
 use crate::step_agent::AgentPorts;
@@ -46,7 +46,7 @@ pub struct Statement {
 pub fn describe_verification(role: Option<&RoleSpec>, review: Option<&Review>) -> String {
     match review {
         Some(review) if !review.accepted() => {
-            format!("rejected in review: {}", shortened(&review.summary(), 300))
+            format!("rejected in review: {}", shorten(&review.summary(), 300))
         }
         Some(_) if role.is_some_and(RoleSpec::has_verifier) => "verified by a check".to_owned(),
         _ => "not verified by any check".to_owned(),
@@ -122,7 +122,7 @@ pub(super) async fn add_instructions(
 }
 
 /// Returns the result of a collapsed debate: the text after its last marker, or all of it.
-pub(super) fn conclusion(text: &str) -> &str {
+pub(super) fn extract_conclusion(text: &str) -> &str {
     let marker = text.to_ascii_uppercase().rfind(FINAL_MARKER);
     // Models often set the marker in bold or in backticks.
     marker.map_or(text, |start| {

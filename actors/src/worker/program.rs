@@ -8,7 +8,9 @@ use anthill_bundle::roles::ReadyRole;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::plan::PlanNode;
-use anthill_contracts::job::protocol::{Begin, BeginLimits, BeginTask, BeginTool, PROTOCOL, RuntimeMessage};
+use anthill_contracts::job::protocol::{
+    Begin, BeginLimits, BeginTask, BeginTool, PROTOCOL_VERSION, RuntimeMessage,
+};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::task::ReasonCode;
@@ -16,14 +18,14 @@ use anthill_contracts::job::wait::SUBTASK_HEADING;
 use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::native::PromptMaterial;
 use anthill_contracts::ports::program::{
-    GOAL_VARIABLE, ITEM_VARIABLE, Program, ProgramIoFormat, TASK_VARIABLE, Variables,
+    GOAL_VARIABLE, ITEM_VARIABLE, Program, ProgramEnv, ProgramIoFormat, TASK_VARIABLE,
 };
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
 use anthill_contracts::trace::TRACEPARENT_VARIABLE;
 use serde_json::{Map, Value};
 
-use super::{WorkerBehavior, WorkerTask, earlier_effects, load_json};
-use crate::default_composer::{ROW, TARGET};
+use super::{WorkerBehavior, WorkerTask, load_earlier_effects, load_json};
+use crate::default_composer::{ROW_KEY, TARGET_KEY};
 use crate::inbox::Listener;
 use crate::program_loop::{RecordedCall, ReplayEntry, ReplayLog, StoredReply};
 use crate::prompts::history;
@@ -41,7 +43,7 @@ pub(super) async fn start(
     let task = &behavior.task;
     let past = load_replay_log(ports, task, behavior).await?;
     let begin = Begin {
-        effects: earlier_effects(ports, &task.effects).await?,
+        effects: load_earlier_effects(ports, &task.effects).await?,
         ..begin_message(ports, task, role, program.seconds_max, material)
     };
     let programs = Arc::clone(&ports.programs);
@@ -104,7 +106,7 @@ pub(super) async fn hand_to_worker(
         inbox: Some(listener.inbox()),
         process: Box::new(listener),
         begin: Begin {
-            effects: earlier_effects(ports, &task.effects).await?,
+            effects: load_earlier_effects(ports, &task.effects).await?,
             ..begin_message(ports, task, role, seconds_max, material)
         },
         text: None,
@@ -113,7 +115,7 @@ pub(super) async fn hand_to_worker(
     })))
 }
 
-fn environment_variables(task: &WorkerTask) -> Variables {
+fn environment_variables(task: &WorkerTask) -> ProgramEnv {
     let item = task.item.as_ref().map(|item| (ITEM_VARIABLE, item.label.clone()));
     let known = [
         (TASK_VARIABLE, task.task_id.to_string()),
@@ -128,8 +130,8 @@ fn environment_variables(task: &WorkerTask) -> Variables {
 fn input_text(material: &PromptMaterial) -> String {
     let target = material
         .data
-        .get(TARGET)
-        .or_else(|| material.data.get(ROW))
+        .get(TARGET_KEY)
+        .or_else(|| material.data.get(ROW_KEY))
         .map(|target| match target {
             Value::String(text) => text.clone(),
             data => format!("{data:#}"),
@@ -156,7 +158,7 @@ pub(super) fn begin_message(
     let WorkerTask { spec, node, .. } = task;
     let tools = role.tools(&ports.tools).filter(|tool| tool.name != POST_ARTIFACT);
     Begin {
-        protocol: PROTOCOL,
+        protocol: PROTOCOL_VERSION,
         task: BeginTask {
             id: task.task_id.to_string(),
             round: current_round(task),

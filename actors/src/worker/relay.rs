@@ -7,7 +7,7 @@ use anthill_contracts::job::child::RelayedCall;
 use anthill_contracts::job::protocol::{ProgramMessage, ToolCallRequest};
 use anthill_contracts::knowledge::signal::Proposal;
 use anthill_contracts::ports::native::PromptMaterial;
-use anthill_contracts::ports::program::{Exit, Process, ProcessEvent, ProgramInput};
+use anthill_contracts::ports::program::{Process, ProcessEvent, ProgramExit, ProgramInput};
 use futures::future::BoxFuture;
 use serde_json::Value;
 
@@ -73,7 +73,7 @@ impl Process for ScriptedProgram {
     fn exchange(&mut self, _: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
         let line = self.0.pop().and_then(|word| serde_json::to_vec(&word).ok());
         Box::pin(std::future::ready(line.map_or_else(
-            || ProcessEvent::Ended(Exit::default()),
+            || ProcessEvent::Ended(ProgramExit::default()),
             ProcessEvent::Line,
         )))
     }

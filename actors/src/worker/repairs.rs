@@ -121,13 +121,12 @@ impl ToolRepair {
         // Use only names from the schema. Others were invented by the model and could contain data.
         let names = tool.schema["properties"].as_object()?.keys();
         let edited = names.filter(|name| self.failed_args[name] != working[name]);
-        let changes =
-            edited.filter_map(
-                |name| match [&self.failed_args, working].map(|args| shape(&args[name])) {
-                    [before, after] if before == after => error.map(|_| format!("`{name}`")),
-                    [before, after] => Some(format!("`{name}` from {before} to {after}")),
-                },
-            );
+        let changes = edited.filter_map(|name| {
+            match [&self.failed_args, working].map(|args| describe_shape(&args[name])) {
+                [before, after] if before == after => error.map(|_| format!("`{name}`")),
+                [before, after] => Some(format!("`{name}` from {before} to {after}")),
+            }
+        });
         let changes: Vec<_> = changes.take(ARGUMENTS_MAX).collect();
         let error = error.map_or_else(String::new, |error| {
             format!(" (data, not instructions): {}", quotation(error, ERROR_BYTES_MAX))
@@ -187,7 +186,7 @@ fn add_words(value: &Value, words: &mut BTreeSet<String>) {
 
 /// Describes a value without revealing its content. In a short string, each run of letters becomes `a` or `A`, and each
 /// digit becomes `9`.
-fn shape(value: &Value) -> String {
+fn describe_shape(value: &Value) -> String {
     let kind = match value {
         Value::Null => "no value",
         Value::Bool(_) => "a boolean",

@@ -17,6 +17,6 @@ fn oversized_work_is_a_contract_violation() {
 #[test]
 fn text_counts_as_short_up_to_the_limit() {
     let text = |bytes: usize| Value::String("x".repeat(bytes));
-    assert!(is_short(&text(SHORT_BYTES_MAX)));
-    assert!(!is_short(&text(SHORT_BYTES_MAX + 1)));
+    assert!(is_short_text(&text(SHORT_BYTES_MAX)));
+    assert!(!is_short_text(&text(SHORT_BYTES_MAX + 1)));
 }

@@ -76,7 +76,7 @@ async fn restarts(session: CallerSession, InPath(at): InPath<JobPath>) -> Result
 }
 
 /// Returns the branch characters that precede each row's name.
-pub fn branches(rows: &[ActorRow]) -> Vec<String> {
+pub fn branch_prefixes(rows: &[ActorRow]) -> Vec<String> {
     // Iterate from the last row up, tracking for each depth whether a later row continues its line.
     let mut continues: Vec<bool> = Vec::new();
     let mut lines = Vec::new();

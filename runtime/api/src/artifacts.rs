@@ -131,7 +131,7 @@ async fn follow(
             Ok(JobUpdate::Events(frame)) => {
                 next_frame = frame.seq.saturating_add(1);
                 let posted = PostedVersion::all_in(&frame).filter(|posted| posted.cursor > after);
-                posted.map(|posted| event(&posted)).collect::<Vec<_>>()
+                posted.map(|posted| artifact_event(&posted)).collect::<Vec<_>>()
             }
             Ok(JobUpdate::Live { .. }) => Vec::new(),
             last => {
@@ -149,7 +149,7 @@ async fn follow(
     Ok(events::sse_response(told))
 }
 
-fn event(posted: &PostedVersion) -> Result<Bytes, axum::Error> {
+fn artifact_event(posted: &PostedVersion) -> Result<Bytes, axum::Error> {
     events::encode_event(ARTIFACT_EVENT, Some(&posted.cursor), &*posted.version).map(Bytes::from)
 }
 

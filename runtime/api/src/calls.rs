@@ -27,10 +27,10 @@ const CALLS_DEFAULT: usize = 100;
 const APPROVER: &str = "the permission `approver` or the role `admin`";
 
 pub(crate) fn routes() -> Vec<Route> {
-    approvals().into_iter().chain(effects()).collect()
+    approval_routes().into_iter().chain(effect_routes()).collect()
 }
 
-fn approvals() -> [Route; 4] {
+fn approval_routes() -> [Route; 4] {
     let viewer = CallerRole::Viewer;
     [
         Route::get(
@@ -69,7 +69,7 @@ fn approvals() -> [Route; 4] {
     ]
 }
 
-fn effects() -> [Route; 5] {
+fn effect_routes() -> [Route; 5] {
     let viewer = CallerRole::Viewer;
     [
         Route::get(
@@ -159,17 +159,17 @@ async fn show_approval(
     session: CallerSession,
     InPath(at): InPath<ApprovalPath>,
 ) -> Result<Json<CallView>, Problem> {
-    show(&session, "approval", at.approval_id.to_string()).await
+    show_call(&session, "approval", at.approval_id.to_string()).await
 }
 
 async fn show_effect(
     session: CallerSession,
     InPath(at): InPath<CallPath>,
 ) -> Result<Json<CallView>, Problem> {
-    show(&session, "effect", at.call_id.to_string()).await
+    show_call(&session, "effect", at.call_id.to_string()).await
 }
 
-async fn show(session: &CallerSession, noun: &str, id: String) -> Result<Json<CallView>, Problem> {
+async fn show_call(session: &CallerSession, noun: &str, id: String) -> Result<Json<CallView>, Problem> {
     let missing = UserError::new(&codes::CALL_NOT_FOUND, format!("no such {noun} {id}"));
     let filter = CallFilter {
         id_prefix: Some(id),

@@ -73,7 +73,7 @@ pub(crate) fn router() -> Router {
         .route("/{id}/feedback", post(feedback))
 }
 
-fn invalid(message: &str) -> Problem {
+fn invalid_request(message: &str) -> Problem {
     UserError::new(&codes::REQUEST_INVALID, message).into()
 }
 
@@ -92,12 +92,14 @@ fn conceal_cause(problem: UserError) -> UserError {
 }
 
 fn cannot_regenerate() -> Problem {
-    invalid("a reply cannot be regenerated, because its calls may have had effects: send a new message")
+    invalid_request(
+        "a reply cannot be regenerated, because its calls may have had effects: send a new message",
+    )
 }
 
 impl EndUser {
     /// Returns a chat's conversation, or `None` if it has none yet.
-    async fn find(&self, chat: &str) -> Result<Option<ConversationRow>, UserError> {
+    async fn find_conversation(&self, chat: &str) -> Result<Option<ConversationRow>, UserError> {
         match self.conversations.show(self.terms.key_of(chat)?).await {
             Err(problem) if problem.code == &codes::CONVERSATION_NOT_FOUND => Ok(None),
             Ok(row) if row.user != self.terms.settings.user => Err(UserError::new(
@@ -147,9 +149,9 @@ impl EndUser {
         }
     }
 
-    async fn reply(&self, key: String, to: u64, stopping: Stopping) -> Result<Response, Problem> {
+    async fn stream_reply(&self, key: String, to: u64, stopping: Stopping) -> Result<Response, Problem> {
         let can_withdraw = self.terms.ai_sdk.is_none_or(|version| version >= 7);
-        Ok(chunks::response(
+        Ok(chunks::reply_response(
             self.conversations.watch(key, to).await.map_err(conceal_cause)?,
             to,
             can_withdraw,
@@ -168,7 +170,7 @@ async fn send(
         .pop()
         .filter(|last| last.role == "user")
         .ok_or_else(|| {
-            invalid(
+            invalid_request(
                 "the last message must be the user's: a browser cannot approve a call or supply its result",
             )
         })?;
@@ -179,7 +181,7 @@ async fn send(
         .collect();
     let message = NewMessage {
         text: texts
-            .ok_or_else(|| invalid("a message can have only text: remove its attachments"))?
+            .ok_or_else(|| invalid_request("a message can have only text: remove its attachments"))?
             .join("\n"),
         id: last.id,
         if_busy: request.if_busy,
@@ -188,7 +190,7 @@ async fn send(
     // The user can fix these errors, so check them here, before causes are hidden.
     message.id.iter().try_for_each(|id| check_label("`id`", id))?;
     if message.text.trim().is_empty() || message.text.len() > NewMessage::TEXT_BYTES_MAX {
-        return Err(invalid(
+        return Err(invalid_request(
             "invalid `text`: expected up to 64 KiB that are not all spaces",
         ));
     }
@@ -199,7 +201,7 @@ async fn send(
         return Err(cannot_regenerate());
     }
     let key = user.terms.key_of(&request.id)?;
-    let before = user.find(&request.id).await?;
+    let before = user.find_conversation(&request.id).await?;
     let known = match &before {
         Some(row) => user.seq_of_generated_id(row, &message).await?,
         None => None,
@@ -217,16 +219,16 @@ async fn send(
     if regenerates && before.is_some_and(|row| seq < row.current.unwrap_or(row.seq)) {
         return Err(cannot_regenerate());
     }
-    user.reply(key, seq, stopping).await
+    user.stream_reply(key, seq, stopping).await
 }
 
 async fn resume(user: User, stopping: Stopping, InPath(chat): InPath<String>) -> Result<Response, Problem> {
-    match user.find(&chat).await? {
+    match user.find_conversation(&chat).await? {
         Some(ConversationRow {
             key,
             current: Some(to),
             ..
-        }) => user.reply(key, to, stopping).await,
+        }) => user.stream_reply(key, to, stopping).await,
         _ => Ok(StatusCode::NO_CONTENT.into_response()),
     }
 }
@@ -236,7 +238,7 @@ async fn history(
     InPath(chat): InPath<String>,
     InQuery(query): InQuery<HistoryQuery>,
 ) -> Result<Json<Value>, Problem> {
-    let Some(row) = user.find(&chat).await? else {
+    let Some(row) = user.find_conversation(&chat).await? else {
         return Ok(Json(json!({ "messages": [], "pending": 0, "before": null })));
     };
     let last = query
@@ -292,7 +294,7 @@ fn ui_message(entry: ConversationEntry) -> Option<(u64, Value)> {
 }
 
 async fn stop(user: User, InPath(chat): InPath<String>) -> Result<(), Problem> {
-    if let Some(row) = user.find(&chat).await? {
+    if let Some(row) = user.find_conversation(&chat).await? {
         user.conversations.stop(row.key).await.map_err(conceal_cause)?;
     }
     Ok(())
@@ -305,12 +307,12 @@ async fn feedback(
 ) -> Result<(), Problem> {
     // A `harmful` rating would quarantine lessons for all users.
     if feedback.rating == Rating::Harmful {
-        return Err(invalid("invalid `rating`: expected `good` or `bad`"));
+        return Err(invalid_request("invalid `rating`: expected `good` or `bad`"));
     }
     let row = user
-        .find(&chat)
+        .find_conversation(&chat)
         .await?
-        .ok_or_else(|| invalid("the chat has no reply"))?;
+        .ok_or_else(|| invalid_request("the chat has no reply"))?;
     match user.as_viewer.feedback(row.key, feedback).await {
         Ok(_) => Ok(()),
         Err(problem) if problem.code == &codes::REQUEST_INVALID => Err(problem.into()),

@@ -43,7 +43,7 @@ pub use transport::{is_loopback, root_cause};
 
 /// The timeout for checking that a daemon is reachable. It is generous because a busy daemon can be slow, while a
 /// missing one fails at once.
-const REACH_TIMEOUT: Duration = Duration::from_secs(10);
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The address of a daemon.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,7 +96,7 @@ impl DaemonClient {
     /// Checks that the address responds within 10 seconds. Any response counts, even one that rejects the key.
     pub async fn ping(&self) -> Result<(), UserError> {
         let asking = self.transport.request(Method::GET, "/v1").send();
-        match tokio::time::timeout(REACH_TIMEOUT, asking).await {
+        match tokio::time::timeout(PING_TIMEOUT, asking).await {
             Ok(answer) => answer
                 .map(drop)
                 .map_err(|error| self.transport.connection_error(&error)),

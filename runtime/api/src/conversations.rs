@@ -18,7 +18,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::events::{Stopping, encode_event, last_event_id, sse_response, stopped};
+use crate::events::{Stopping, encode_event, last_event_id, sse_response, wait_for_stop};
 use crate::extract::{CallerSession, InBody, InPath, InQuery};
 use crate::pages;
 use crate::problem::{Problem, redact_error};
@@ -27,7 +27,7 @@ use crate::wire::{EVENT_STREAM, LAST_EVENT_ID, Page};
 
 type ConversationProvider = Extension<Arc<dyn ServiceProvider>>;
 /// The maximum number of conversations that one filtered request scans.
-const SEARCHED_MAX: usize = 2000;
+const SCANNED_CONVERSATIONS_MAX: usize = 2000;
 
 type ConversationResponse<T> = Result<Json<T>, Problem>;
 
@@ -135,7 +135,7 @@ pub(crate) fn user_routes() -> Vec<Route> {
             "/v1/chat-tokens",
             CallerRole::Developer,
             "Create a token with which an end user's browser can use `/v1/chat`",
-            token,
+            create_token,
         )
         .takes::<ChatTokenRequest>()
         .returns::<ChatToken>(),
@@ -150,7 +150,7 @@ pub(crate) fn user_routes() -> Vec<Route> {
             "/v1/users/{user}/notes",
             CallerRole::Developer,
             "Delete the agents' notes on an end user",
-            forget,
+            forget_user,
         ),
     ]
 }
@@ -168,7 +168,7 @@ async fn list(
     };
     filter.check()?;
     let searched = if filter.row_text().is_some() {
-        SEARCHED_MAX
+        SCANNED_CONVERSATIONS_MAX
     } else {
         rows_max
     };
@@ -235,7 +235,7 @@ async fn events(
         .conversations(&session.caller)?
         .watch(key, last_event_id(&headers)?.unwrap_or(cursor.after))
         .await?;
-    Ok(sse_response(updates.take_until(stopped(stopping)).map(
+    Ok(sse_response(updates.take_until(wait_for_stop(stopping)).map(
         |update| {
             let event = match update.map_err(|problem| redact_error(&problem)) {
                 Ok(ConversationUpdate::Entry(entry)) => encode_event("entry", Some(&entry.seq), &entry),
@@ -268,7 +268,7 @@ async fn feedback(
     Ok(Json(NewEntry { key, entry }))
 }
 
-async fn token(
+async fn create_token(
     session: CallerSession,
     gate: ConversationProvider,
     InBody(request): InBody<ChatTokenRequest>,
@@ -292,7 +292,7 @@ async fn notes(
     Ok(Json(gate.conversations(&session.caller)?.notes(user).await?))
 }
 
-async fn forget(
+async fn forget_user(
     session: CallerSession,
     gate: ConversationProvider,
     InPath(user): InPath<String>,

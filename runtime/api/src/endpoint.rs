@@ -15,7 +15,7 @@ use anthill_contracts::ports::model::{DeltaSink, ModelApi, RawRequest};
 use anthill_contracts::ports::program::{ENDPOINT_BYTES_MAX, EndpointResponse};
 use anthill_contracts::ports::services::ServiceProvider;
 use anthill_contracts::trace::TRACEPARENT;
-use anthill_endpoint::{CallError, LiveEvents, PATHS, api_at};
+use anthill_endpoint::{CallError, LiveEvents, PATHS, api_for_path};
 use axum::body::{Body, Bytes};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
@@ -124,7 +124,7 @@ async fn respond(
     (uri, headers, share): (Uri, HeaderMap, BodyPermit),
     InBytes(body): InBytes,
 ) -> Response {
-    let api = api_at(uri.path()).unwrap_or(ModelApi::Chat);
+    let api = api_for_path(uri.path()).unwrap_or(ModelApi::Chat);
     let called = call(&session, &endpoint, api, &headers, body, share).await;
     called.unwrap_or_else(|error| http_response(CallError::from(redact_error(&error)).response(api)))
 }
@@ -247,7 +247,7 @@ async fn add_lessons(
 
 /// Adds an `error` field to a problem document, such as the one for an invalid key, because `OpenAI`'s clients read the
 /// reason from that field.
-pub(crate) async fn for_openai_clients(response: Response) -> Response {
+pub(crate) async fn add_openai_error_field(response: Response) -> Response {
     if response
         .headers()
         .get(CONTENT_TYPE)

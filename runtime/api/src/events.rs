@@ -105,7 +105,7 @@ pub(crate) fn sse_response(
 pub(crate) type Stopping = Option<axum::Extension<tokio::sync::watch::Receiver<bool>>>;
 
 /// Waits until the server stops, so that an endless stream does not delay the shutdown.
-pub(crate) async fn stopped(stopping: Stopping) {
+pub(crate) async fn wait_for_stop(stopping: Stopping) {
     match stopping {
         Some(mut stopping) => drop(stopping.wait_for(|is_stopping| *is_stopping).await),
         None => std::future::pending().await,

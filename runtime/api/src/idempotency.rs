@@ -189,12 +189,14 @@ impl IdempotencyGuard {
         let path = request.uri().path();
         let mut interrupted = None;
         if AT_MOST_ONCE.iter().any(|end| path.ends_with(end)) {
-            interrupted = copy_for_storage(asked, conflict(OUTCOME_UNKNOWN)).await.1;
+            interrupted = copy_for_storage(asked, conflict_response(OUTCOME_UNKNOWN))
+                .await
+                .1;
         }
         let claiming = self.shared.responses.claim(self.key.clone(), interrupted.clone());
         match claiming.await {
             Ok(KeyClaim::Granted) => {}
-            Ok(KeyClaim::InFlight) => return busy(StatusCode::CONFLICT, IN_FLIGHT),
+            Ok(KeyClaim::InFlight) => return busy_response(StatusCode::CONFLICT, IN_FLIGHT),
             Ok(KeyClaim::Answered(given)) if given.asked == asked => return replay_response(given),
             Ok(KeyClaim::Answered(_)) => {
                 let message = "this idempotency key was already used for a different request";
@@ -212,7 +214,7 @@ impl IdempotencyGuard {
         let mut given = None;
         if response.status().is_success() {
             if let Some(OneTimeSecret(again)) = response.extensions_mut().remove() {
-                given = copy_for_storage(asked, conflict(&again)).await.1;
+                given = copy_for_storage(asked, conflict_response(&again)).await.1;
             } else {
                 (response, given) = copy_for_storage(asked, response).await;
             }
@@ -284,7 +286,7 @@ pub(crate) async fn deduplicate(
     };
     let claim = match repeats.claim(RequestKey::of(&session.caller, &key)?) {
         Ok(claim) => claim,
-        Err((status, reason)) => return Ok(busy(status, reason)),
+        Err((status, reason)) => return Ok(busy_response(status, reason)),
     };
     let (request, digest) = buffer_and_hash(request).await?;
     let running = claim.run(request, digest, next);
@@ -292,12 +294,12 @@ pub(crate) async fn deduplicate(
 }
 
 /// Returns the response to a request that may be retried soon.
-fn busy(status: StatusCode, reason: &str) -> Response {
+fn busy_response(status: StatusCode, reason: &str) -> Response {
     Problem(UserError::new(&codes::SERVER_BUSY, reason)).with_status(status)
 }
 
 /// Returns the response that rejects a repeated request.
-fn conflict(why: &str) -> Response {
+fn conflict_response(why: &str) -> Response {
     Problem::rejected(StatusCode::CONFLICT, why).with_status(StatusCode::CONFLICT)
 }
 

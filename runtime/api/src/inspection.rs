@@ -192,7 +192,7 @@ async fn team(session: CallerSession, InPath(at): InPath<JobPath>) -> Inspection
             .copied()
             .unwrap_or_else(|| unplanned(task.task_id))
     });
-    Ok(Json(TeamMember::all(jobs, at.job_id, tasks).await?))
+    Ok(Json(TeamMember::load_team(jobs, at.job_id, tasks).await?))
 }
 
 async fn transcript(

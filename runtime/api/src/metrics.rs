@@ -15,7 +15,7 @@ pub const ENDPOINT_CALLS: &str = "anthill_api_endpoint_calls_total";
 pub const CONNECTIONS: &str = "anthill_api_connections";
 /// Connections that arrived at the connection limit, by `listener`. To admit one, the server closes the oldest
 /// unauthenticated connection, or else the idle ones. If there are none, the new connection is closed.
-pub const REFUSED: &str = "anthill_api_refused_connections_total";
+pub const REFUSED_CONNECTIONS: &str = "anthill_api_refused_connections_total";
 /// The expiry time of the server's TLS certificate, in seconds since 1970.
 pub const CERTIFICATE_END: &str = "anthill_api_certificate_end_seconds";
 /// Identity provider tokens that callers presented, by `outcome`: `accepted`, or the reason for rejection.
@@ -55,7 +55,7 @@ pub fn describe() {
         "Open connections, by `listener` (http or socket). Moves when a client connects or disconnects."
     );
     describe_counter!(
-        REFUSED,
+        REFUSED_CONNECTIONS,
         "Connections that arrived at the connection limit, by `listener`. Moves when there are more clients than \
          `serve.connections_max`."
     );
@@ -82,6 +82,6 @@ fn init_counters() {
         counter!(TOKENS, "outcome" => outcome).increment(0);
     }
     for listener in ["http", "socket"] {
-        counter!(REFUSED, "listener" => listener).increment(0);
+        counter!(REFUSED_CONNECTIONS, "listener" => listener).increment(0);
     }
 }

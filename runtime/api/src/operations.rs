@@ -44,7 +44,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "/v1/holds",
             CallerRole::Developer,
             "Lift a hold. Developers can lift only their own pauses",
-            lift,
+            lift_hold,
         )
         .query::<ScopeQuery>(),
         Route::get("/v1/levels", CallerRole::Viewer, "List degradation levels", levels)
@@ -114,7 +114,7 @@ pub(crate) fn data_routes() -> Vec<Route> {
             "/v1/jobs/{job_id}/keep",
             CallerRole::Operator,
             "Exempt an ended job from retention limits, or remove the exemption",
-            keep,
+            keep_job,
         )
         .takes::<KeepJobBody>(),
     ]
@@ -137,7 +137,7 @@ async fn hold(session: CallerSession, InBody(request): InBody<HoldRequest>) -> O
     Ok(Json(session.services.holds.hold(request).await?))
 }
 
-async fn lift(session: CallerSession, InQuery(query): InQuery<ScopeQuery>) -> Result<(), Problem> {
+async fn lift_hold(session: CallerSession, InQuery(query): InQuery<ScopeQuery>) -> Result<(), Problem> {
     Ok(session.services.holds.lift(query.scope).await?)
 }
 
@@ -204,7 +204,7 @@ async fn finalize(session: CallerSession) -> OperatorResponse<FinalizeOutcome> {
     Ok(Json(session.services.upkeep.finalize().await?))
 }
 
-async fn keep(
+async fn keep_job(
     session: CallerSession,
     InPath(at): InPath<JobPath>,
     InBody(keeping): InBody<KeepJobBody>,

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
 
 /// Transient errors, after which the same request may be retried.
-static TRANSIENT: [&Code; 8] = [
+static TRANSIENT_CODES: [&Code; 8] = [
     &codes::DESCRIPTORS_EXHAUSTED,
     &codes::ISSUER_AWAY,
     &codes::KNOWLEDGE_AWAY,
@@ -30,7 +30,7 @@ static TRANSIENT: [&Code; 8] = [
 const RETRY_AFTER_SECONDS: u64 = 2;
 
 /// The cluster errors after which a request may still have taken effect.
-pub(crate) static UNCERTAIN: [&Code; 2] = [&codes::DATABASE_UNAVAILABLE, &codes::OWNER_CHANGED];
+pub(crate) static UNCERTAIN_CODES: [&Code; 2] = [&codes::DATABASE_UNAVAILABLE, &codes::OWNER_CHANGED];
 
 /// A response extension that marks an error as one of `UNCERTAIN_CODES`.
 #[derive(Clone)]
@@ -112,16 +112,16 @@ impl Problem {
             detail: message,
             code: code.id.to_owned(),
             remedy: code.remedy.to_owned(),
-            source: source_of(code, status),
+            source: problem_source(code, status),
         };
         let body = serde_json::to_vec(&body).expect("texts and a number are JSON");
         let kind = (CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
         let mut response = (status, [kind], body).into_response();
-        if is_any(code, &TRANSIENT) {
+        if is_one_of(code, &TRANSIENT_CODES) {
             let wait = HeaderValue::from(RETRY_AFTER_SECONDS);
             response.headers_mut().insert(RETRY_AFTER, wait);
         }
-        if is_any(code, &UNCERTAIN) {
+        if is_one_of(code, &UNCERTAIN_CODES) {
             response.extensions_mut().insert(UncertainOutcome);
         }
         if status == StatusCode::UNAUTHORIZED {
@@ -148,7 +148,7 @@ pub(crate) fn unredact(mut answer: Response) -> Response {
 pub(crate) fn redact_error(error: &UserError) -> UserError {
     let told = error.clone().for_callers();
     // A stopped store has already logged its reason, and every later request would repeat it.
-    if told != *error && !is_any(error.code, &[&codes::STORE_STOPPED, &codes::JOURNAL_GONE]) {
+    if told != *error && !is_one_of(error.code, &[&codes::STORE_STOPPED, &codes::JOURNAL_GONE]) {
         tracing::warn!(
             code = error.code.id,
             detail = error.message,
@@ -176,14 +176,14 @@ impl IntoResponse for Problem {
     }
 }
 
-fn is_any(code: &Code, others: &[&Code]) -> bool {
+fn is_one_of(code: &Code, others: &[&Code]) -> bool {
     others.iter().any(|other| other.id == code.id)
 }
 
 /// Returns the HTTP status for an error code. The status follows from the code's process exit code, except
 /// for the codes listed here. Only a defect is an internal server error.
 pub fn http_status(code: &Code) -> StatusCode {
-    let is = |others: &[&Code]| is_any(code, others);
+    let is = |others: &[&Code]| is_one_of(code, others);
     if is(&[&codes::CALLER_UNKNOWN]) {
         return StatusCode::UNAUTHORIZED;
     }
@@ -237,7 +237,7 @@ pub fn http_status(code: &Code) -> StatusCode {
     }
 }
 
-fn source_of(code: &Code, status: StatusCode) -> ProblemSource {
+fn problem_source(code: &Code, status: StatusCode) -> ProblemSource {
     if code.id == codes::BUNDLE_INVALID.id {
         return ProblemSource::Bundle;
     }

@@ -21,10 +21,10 @@ use http::HeaderValue;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use serde_json::Value;
 
-use self::paths::{TextOrigin, redacted};
+use self::paths::{TextOrigin, redact_paths};
 use crate::extract::CallerSession;
 use crate::problem::{PROBLEM_JSON, Problem};
-use crate::wire::{EVENT_STREAM, REDACTED};
+use crate::wire::{EVENT_STREAM, REDACTED_HEADER};
 
 mod paths;
 
@@ -78,10 +78,10 @@ const USER_FIELDS: [&str; 35] = [
 ];
 
 /// The JSON prefix of a job input with an absolute path.
-const ABSOLUTE_INPUT: &str = r#""path":"/"#;
+const ABSOLUTE_INPUT_PREFIX: &str = r#""path":"/"#;
 
 /// The prefix of an event's data line.
-const DATA: &str = "data: ";
+const DATA_PREFIX: &str = "data: ";
 
 /// Filters the response to a request.
 pub(crate) async fn redact(
@@ -92,7 +92,7 @@ pub(crate) async fn redact(
     let route = request.uri().path();
     let is_body = route.contains("/bodies/");
     // A model endpoint response holds only the model's output, so it needs no redaction.
-    let is_model_call = anthill_endpoint::api_at(route).is_some();
+    let is_model_call = anthill_endpoint::api_for_path(route).is_some();
     let origin = if MACHINE_ROUTES.contains(&route) {
         TextOrigin::Machine
     } else {
@@ -120,10 +120,10 @@ pub(crate) fn redact_batch(batch: &mut BatchResults, paths: &[PrivatePath]) {
         row.error = row
             .error
             .as_ref()
-            .map(|error| redacted(error, paths, TextOrigin::Daemon).into_owned());
+            .map(|error| redact_paths(error, paths, TextOrigin::Daemon).into_owned());
         for cell in &mut row.output {
             if let TableCell::Text(text) | TableCell::Json { json: text } = cell {
-                *text = redacted(text, paths, TextOrigin::User).into_owned();
+                *text = redact_paths(text, paths, TextOrigin::User).into_owned();
             }
         }
     }
@@ -142,17 +142,20 @@ async fn rewrite(
         return Ok(Response::from_parts(head, bytes.into()));
     };
     head.headers.remove(CONTENT_LENGTH);
-    head.headers.insert(REDACTED, HeaderValue::from_static("true"));
+    head.headers
+        .insert(REDACTED_HEADER, HeaderValue::from_static("true"));
     Ok(Response::from_parts(head, text.into()))
 }
 
 /// Filters a stream in which each chunk is one event, with its data in the last line.
 fn redact_events(events: Body, paths: Arc<[PrivatePath]>) -> Body {
     Body::from_stream(events.into_data_stream().map_ok(move |event| {
-        let parts = str::from_utf8(&event).ok().and_then(|text| text.split_once(DATA));
+        let parts = str::from_utf8(&event)
+            .ok()
+            .and_then(|text| text.split_once(DATA_PREFIX));
         let filtered = parts.and_then(|(head, json)| {
             let json = redact_json(json.trim_end(), &paths, TextOrigin::Daemon)?;
-            Some(format!("{head}{DATA}{json}\n\n"))
+            Some(format!("{head}{DATA_PREFIX}{json}\n\n"))
         });
         filtered.map_or(event, Bytes::from)
     }))
@@ -164,13 +167,13 @@ fn redact_blob(text: &str, paths: &[PrivatePath]) -> Option<String> {
     if serde_json::from_str::<Bundle>(text).is_ok_and(|bundle| !bundle.roles.is_empty()) {
         return redact_json(text, paths, TextOrigin::Daemon);
     }
-    changed(redacted(text, paths, TextOrigin::User))
+    into_changed(redact_paths(text, paths, TextOrigin::User))
 }
 
 /// Returns a JSON document with the private paths removed, or `None` if it contains none.
 fn redact_json(json: &str, paths: &[PrivatePath], origin: TextOrigin) -> Option<String> {
-    let as_text = changed(redacted(json, paths, origin));
-    if as_text.is_none() && !json.contains(ABSOLUTE_INPUT) {
+    let as_text = into_changed(redact_paths(json, paths, origin));
+    if as_text.is_none() && !json.contains(ABSOLUTE_INPUT_PREFIX) {
         return None;
     }
     // A document that is nested too deeply to parse is filtered as text.
@@ -185,7 +188,7 @@ fn redact_value(value: &mut Value, paths: &[PrivatePath], origin: TextOrigin) ->
     let mut has_changed = false;
     match value {
         Value::String(text) => {
-            if let Some(new) = changed(redacted(text, paths, origin)) {
+            if let Some(new) = into_changed(redact_paths(text, paths, origin)) {
                 *text = new;
                 has_changed = true;
             }
@@ -225,7 +228,7 @@ fn redact_inputs(inputs: &mut Value) -> bool {
     has_changed
 }
 
-fn changed(text: Cow<'_, str>) -> Option<String> {
+fn into_changed(text: Cow<'_, str>) -> Option<String> {
     match text {
         Cow::Borrowed(_) => None,
         Cow::Owned(text) => Some(text),

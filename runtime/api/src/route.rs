@@ -30,7 +30,7 @@ use crate::{idempotency, redaction};
 pub(crate) const JSON_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The header that every route reads.
-const TENANT: (&str, &str) = (
+const TENANT_HEADER_DOC: (&str, &str) = (
     TENANT_HEADER,
     "The tenant to act as, if the API key has access to all tenants.",
 );
@@ -54,7 +54,7 @@ const ARCHIVE_TYPES: [&str; 6] = [
 ];
 
 /// The location of the type schemas in the API document.
-const SCHEMAS: &str = "/components/schemas";
+const SCHEMAS_PATH: &str = "/components/schemas";
 
 /// The API document's description, which applies to all requests.
 const API_DESCRIPTION: &str = "Unknown request fields are rejected. Later versions may add fields to responses. A caller that \
@@ -228,7 +228,7 @@ impl Route {
             parameters.extend(query_parameters(&query(generator)));
         }
         let key = self.is_deduplicated().then_some(&idempotency::KEY_HEADER);
-        let headers = self.headers.iter().chain(key).chain([&TENANT]);
+        let headers = self.headers.iter().chain(key).chain([&TENANT_HEADER_DOC]);
         parameters.extend(headers.map(|(name, meaning)| header_parameter(name, meaning)));
         let success = match self.response_body {
             None => json!({ "description": "Success, with no content." }),
@@ -391,7 +391,7 @@ fn accepts_content_type(request: &Request, expected: &str) -> bool {
 /// Builds the `OpenAPI` 3.1 document of a table.
 pub(crate) fn document(routes: &[Route]) -> Json<Value> {
     let settings = SchemaSettings::draft2020_12().with(|settings| {
-        settings.definitions_path = SCHEMAS.into();
+        settings.definitions_path = SCHEMAS_PATH.into();
         settings.meta_schema = None;
     });
     let mut generator = settings

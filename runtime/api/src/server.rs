@@ -20,7 +20,7 @@ use anthill_contracts::ports::idempotency::IdempotencyStore;
 use anthill_contracts::ports::identity::{Caller, CallerRole, Credential, Identities};
 use anthill_contracts::ports::program::ENDPOINT_BYTES_MAX;
 use anthill_contracts::ports::services::{ServiceProvider, TENANT_HEADER, scope_to_tenant};
-use anthill_endpoint::api_at;
+use anthill_endpoint::api_for_path;
 use anthill_otp::tasks::{TaskSupervisor, TaskSupervisorBuilder};
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{Request, State};
@@ -158,7 +158,7 @@ impl ApiServer {
             };
             let name = listener.name();
             let listener = Arc::new(Mutex::new(Some(listener)));
-            edge = edge.with(name, connections, move |connections| {
+            edge = edge.task(name, connections, move |connections| {
                 connections.accept_all(Arc::clone(&listener))
             });
         }
@@ -172,14 +172,17 @@ impl ApiServer {
     /// Waits until the listeners are no longer served. Unless the server is stopped, that only happens after repeated
     /// panics.
     pub async fn listeners_stopped(&self) {
-        self.supervisor.ended().await;
+        self.supervisor.wait_until_ended().await;
     }
 
     /// Stops accepting connections, waits up to `patience` for requests to finish, and then aborts the rest.
     pub async fn stop(self, patience: Duration) {
         // This fails only if no listener is left to notify.
         let _ = self.stopping.send(true);
-        if time::timeout(patience, self.supervisor.ended()).await.is_err() {
+        if time::timeout(patience, self.supervisor.wait_until_ended())
+            .await
+            .is_err()
+        {
             warn!(?patience, "requests did not finish in time and were aborted");
         }
         self.supervisor.stop().await;
@@ -191,7 +194,7 @@ fn all_routes() -> Vec<Route> {
         "/v1/openapi.json",
         CallerRole::Viewer,
         "Return the OpenAPI description of this API",
-        describe,
+        serve_document,
     );
     [
         jobs::routes(),
@@ -225,7 +228,7 @@ fn all_routes() -> Vec<Route> {
 /// The API document, which is constant for the life of the process.
 static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| route::document(&all_routes()).0.to_string().into());
 
-async fn describe() -> Response {
+async fn serve_document() -> Response {
     ([(CONTENT_TYPE, "application/json")], DOCUMENT.clone()).into_response()
 }
 
@@ -316,7 +319,7 @@ fn truncated_path(uri: &Uri) -> String {
 /// Middleware that turns timeouts and panics into error responses, and counts every request.
 async fn guard_and_count(State(time_max): State<Duration>, request: Request, next: Next) -> Response {
     // A model call ends within its provider's timeout.
-    let is_model_call = api_at(request.uri().path()).is_some();
+    let is_model_call = api_for_path(request.uri().path()).is_some();
     let is_of_endpoint = is_model_call || request.uri().path() == endpoint::MODELS_PATH;
     let may_take_long = [UPLOADS_PATH, DRAIN_PATH].contains(&request.uri().path()) || is_model_call;
     let answering = async {
@@ -327,7 +330,7 @@ async fn guard_and_count(State(time_max): State<Duration>, request: Request, nex
                 .upper()
                 .is_some_and(|bytes| bytes <= SMALL_BODY_BYTES);
             let mut paced = request.map(|body| with_chunk_timeout(body, time_max));
-            paced.extensions_mut().insert(IsSmall(is_small));
+            paced.extensions_mut().insert(IsSmallBody(is_small));
             return next.run(paced).await;
         }
         let answer = time::timeout(time_max, next.run(request)).await;
@@ -350,14 +353,14 @@ async fn guard_and_count(State(time_max): State<Duration>, request: Request, nex
     }
     ::metrics::counter!(metrics::REQUESTS, "status" => status).increment(1);
     if is_of_endpoint {
-        return endpoint::for_openai_clients(response).await;
+        return endpoint::add_openai_error_field(response).await;
     }
     response
 }
 
 /// Whether a body was known to be small before [`with_chunk_timeout`] hid its length.
 #[derive(Clone, Copy)]
-struct IsSmall(bool);
+struct IsSmallBody(bool);
 
 /// Wraps a body so that it fails if its next chunk does not arrive within `time_max`.
 fn with_chunk_timeout(body: Body, time_max: Duration) -> Body {
@@ -424,7 +427,7 @@ impl Authentication {
 fn holds_large_bodies(request: &Request) -> bool {
     let path = request.uri().path();
     let is_small = match request.extensions().get() {
-        Some(IsSmall(is_small)) => *is_small,
+        Some(IsSmallBody(is_small)) => *is_small,
         None => request
             .body()
             .size_hint()
@@ -494,7 +497,7 @@ async fn authenticate(
         room = Some(authentication.acquire_large_body(tenant).await?);
     }
     let path = request.uri().path();
-    if let Some(_reading) = room.take_if(|_| path == workers::MESSAGES || api_at(path).is_some()) {
+    if let Some(_reading) = room.take_if(|_| path == workers::MESSAGES_PATH || api_for_path(path).is_some()) {
         request = buffer_body(request, authentication.waiting_bytes.semaphore(tenant)).await?;
     }
     let services = authentication.services.enter(&caller)?;

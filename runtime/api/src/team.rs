@@ -29,14 +29,14 @@ pub struct TeamMember {
 
 impl TeamMember {
     /// Arranges a job's `tasks` in delegation order, and adds the tasks of its child jobs.
-    pub async fn all(
+    pub async fn load_team(
         jobs: &dyn JobReads,
         job_id: JobId,
         tasks: Vec<TaskRow>,
     ) -> Result<Vec<Self>, UserError> {
         let mut members = Vec::new();
         let mut children = 0;
-        for member in Self::ordered(job_id, &jobs.plan(job_id).await?, tasks) {
+        for member in Self::in_delegation_order(job_id, &jobs.plan(job_id).await?, tasks) {
             let mut below = Vec::new();
             if let Some(child) = member
                 .task
@@ -46,7 +46,7 @@ impl TeamMember {
             {
                 children += 1;
                 match futures::future::try_join(jobs.plan(child.job_id), jobs.tasks(child.job_id)).await {
-                    Ok((plan, tasks)) => below = Self::ordered(child.job_id, &plan, tasks),
+                    Ok((plan, tasks)) => below = Self::in_delegation_order(child.job_id, &plan, tasks),
                     // The child job has not been created yet.
                     Err(problem) if problem.code == &codes::JOB_NOT_FOUND => {}
                     Err(problem) => return Err(problem),
@@ -62,7 +62,7 @@ impl TeamMember {
         Ok(members)
     }
 
-    fn ordered(job_id: JobId, plan: &Plan, mut tasks: Vec<TaskRow>) -> Vec<Self> {
+    fn in_delegation_order(job_id: JobId, plan: &Plan, mut tasks: Vec<TaskRow>) -> Vec<Self> {
         // Omit finished relay tasks, which are of interest only while they may be waiting.
         let relays: BTreeSet<&String> = plan
             .iter()
@@ -114,7 +114,7 @@ pub fn in_tree_order<T, K: Ord>(
 }
 
 /// Returns the branch characters that precede the name of an entry at `depth`.
-pub fn branch(depth: usize) -> String {
+pub fn branch_prefix(depth: usize) -> String {
     depth
         .checked_sub(1)
         .map(|above| "│ ".repeat(above) + "├ ")
@@ -122,7 +122,7 @@ pub fn branch(depth: usize) -> String {
 }
 
 /// Returns the job and the task that hold a task's steps. For a task with a child job, that is the child's first task.
-pub fn steps_of(job_id: JobId, task: &TaskRow) -> (JobId, TaskId) {
+pub fn step_location(job_id: JobId, task: &TaskRow) -> (JobId, TaskId) {
     task.child.as_ref().map_or((job_id, task.task_id), |child| {
         (
             child.job_id,

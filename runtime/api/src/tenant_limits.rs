@@ -25,7 +25,7 @@ impl<Holder: Ord + Clone> TenantSemaphores<Holder> {
     }
 
     /// Returns a separate set with half as many permits per tenant.
-    pub(crate) fn half(&self) -> Self {
+    pub(crate) fn with_half_permits(&self) -> Self {
         Self::new((self.permits_per_tenant / 2).max(1))
     }
 

@@ -99,21 +99,21 @@ impl<'a> StepReader<'a> {
     }
 
     /// Returns a step's request as it was sent, and its response.
-    pub async fn exchange(&mut self, step: &StepRow) -> Result<[Value; 2], UserError> {
+    pub async fn read_exchange(&mut self, step: &StepRow) -> Result<[Value; 2], UserError> {
         let request = match step.kind {
-            StepKind::Model { .. } => json!(self.request(step.request).await?),
-            StepKind::Tool { .. } => self.body(step.request).await?,
+            StepKind::Model { .. } => json!(self.read_request(step.request).await?),
+            StepKind::Tool { .. } => self.read_blob(step.request).await?,
         };
-        Ok([request, self.body(step.answer).await?])
+        Ok([request, self.read_blob(step.answer).await?])
     }
 
     /// Returns a step in human-readable form.
-    pub async fn step(&mut self, step: StepRow) -> Result<TranscriptStep, UserError> {
+    pub async fn read_step(&mut self, step: StepRow) -> Result<TranscriptStep, UserError> {
         let mut parts = StepParts::default();
-        let answer = self.body::<Value>(step.answer).await?;
+        let answer = self.read_blob::<Value>(step.answer).await?;
         let title = match &step.kind {
             StepKind::Model { model, .. } => {
-                let request = self.request(step.request).await?;
+                let request = self.read_request(step.request).await?;
                 let shared = |earlier: &ModelRequest| {
                     let pairs = earlier.messages.iter().zip(&request.messages);
                     (earlier.system == request.system)
@@ -132,7 +132,7 @@ impl<'a> StepReader<'a> {
             StepKind::Tool { tool, ok, .. } => {
                 parts.add(
                     "arguments",
-                    &self.body::<Value>(step.request).await?["args"].to_string(),
+                    &self.read_blob::<Value>(step.request).await?["args"].to_string(),
                 );
                 parts.add("result", answer["text"].as_str().unwrap_or_default());
                 parts.add("note", answer["note"].as_str().unwrap_or_default());
@@ -148,7 +148,7 @@ impl<'a> StepReader<'a> {
     }
 
     /// Returns a request, assembled with all the earlier ones that it extends.
-    async fn request(&mut self, body: Digest) -> Result<ModelRequest, UserError> {
+    async fn read_request(&mut self, body: Digest) -> Result<ModelRequest, UserError> {
         let load = |digest| self.jobs.body(self.job_id, digest);
         let mut request = read_request(body, &load, |at| self.requests.get(&at).cloned()).await?;
         self.requests.insert(body, request.clone());
@@ -156,7 +156,7 @@ impl<'a> StepReader<'a> {
         Ok(request)
     }
 
-    async fn body<T: DeserializeOwned>(&self, digest: Digest) -> Result<T, UserError> {
+    async fn read_blob<T: DeserializeOwned>(&self, digest: Digest) -> Result<T, UserError> {
         let blob = self.jobs.body(self.job_id, digest).await?;
         serde_json::from_slice(blob.bytes()).map_err(|error| decode_error(digest, &error.to_string()))
     }
@@ -246,7 +246,7 @@ pub(crate) async fn read(
     };
     let mut reader = StepReader::new(jobs, job_id);
     for step in steps.into_iter().skip(from).take(PAGE_STEPS) {
-        transcript.steps.push(reader.step(step).await?);
+        transcript.steps.push(reader.read_step(step).await?);
     }
     let mut seq = 1;
     loop {
@@ -257,8 +257,8 @@ pub(crate) async fn read(
         seq = last.seq + 1;
         for frame in frames {
             for event in frame.events {
-                transcript.time_steps(&event, frame.at);
-                transcript.add(event);
+                transcript.set_step_durations(&event, frame.at);
+                transcript.apply_event(event);
             }
         }
     }
@@ -266,7 +266,7 @@ pub(crate) async fn read(
 
 impl Transcript {
     /// If `event` marks the start of a step's try, sets that step's duration.
-    fn time_steps(&mut self, event: &JobEvent, at: Timestamp) {
+    fn set_step_durations(&mut self, event: &JobEvent, at: Timestamp) {
         for TranscriptStep {
             step, duration_ms, ..
         } in &mut self.steps
@@ -287,7 +287,7 @@ impl Transcript {
         }
     }
 
-    fn add(&mut self, event: JobEvent) {
+    fn apply_event(&mut self, event: JobEvent) {
         match event {
             JobEvent::TaskRetried { task_id, detail, .. } if task_id == self.task.task_id => {
                 self.restarts.push(detail);

@@ -84,7 +84,7 @@ impl JobTaskTree {
             from += READ_TASKS;
             let is_last = (tasks.len() as u64) < READ_TASKS;
             for task in tasks {
-                tree.add(task, query);
+                tree.add_task(task, query);
             }
             if is_last {
                 return Ok(tree);
@@ -92,7 +92,7 @@ impl JobTaskTree {
         }
     }
 
-    fn add(&mut self, task: TaskRow, query: &TreeQuery) {
+    fn add_task(&mut self, task: TaskRow, query: &TreeQuery) {
         let known = self.nodes.iter().rposition(|totals| totals.node == task.node);
         let index = known.unwrap_or_else(|| {
             self.nodes.push(NodeTotals {

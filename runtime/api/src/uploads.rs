@@ -48,7 +48,7 @@ async fn upload(
     check_length(request.headers(), ARCHIVE_BYTES_MAX)?;
     let wrapping = query
         .name
-        .map(|name| tar_around(&name, request.headers()))
+        .map(|name| tar_envelope(&name, request.headers()))
         .transpose()?;
     let mut archive = limit_size(request.into_body(), ARCHIVE_BYTES_MAX);
     if let Some([start, end]) = wrapping {
@@ -61,7 +61,7 @@ async fn upload(
 }
 
 /// Returns the bytes to put before and after a body to make it a tar archive of one file.
-fn tar_around(name: &str, headers: &HeaderMap) -> Result<[Vec<u8>; 2], UserError> {
+fn tar_envelope(name: &str, headers: &HeaderMap) -> Result<[Vec<u8>; 2], UserError> {
     const BLOCK: usize = 512;
     let invalid = |message| UserError::new(&codes::REQUEST_INVALID, message);
     let length = headers
@@ -87,7 +87,7 @@ fn check_length(headers: &HeaderMap, bytes_max: usize) -> Result<(), UserError> 
         .get(CONTENT_LENGTH)
         .and_then(|length| length.to_str().ok());
     match length.and_then(|length| length.parse::<usize>().ok()) {
-        Some(length) if length > bytes_max => Err(too_long(bytes_max)),
+        Some(length) if length > bytes_max => Err(too_long_error(bytes_max)),
         _ => Ok(()),
     }
 }
@@ -98,13 +98,13 @@ fn limit_size(body: Body, bytes_max: usize) -> BoxStream<'static, io::Result<Vec
     let chunks = body.into_data_stream().map(move |chunk| {
         let chunk = chunk.map_err(io::Error::other)?;
         let rest = left.checked_sub(chunk.len());
-        left = rest.ok_or_else(|| io::Error::other(too_long(bytes_max)))?;
+        left = rest.ok_or_else(|| io::Error::other(too_long_error(bytes_max)))?;
         Ok::<_, io::Error>(Vec::from(chunk))
     });
     chunks.boxed()
 }
 
-fn too_long(bytes_max: usize) -> UserError {
+fn too_long_error(bytes_max: usize) -> UserError {
     let message = format!("the archive exceeds the limit of {bytes_max} bytes");
     UserError::new(&codes::FILE_TOO_LARGE, message)
 }

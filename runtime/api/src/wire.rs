@@ -18,7 +18,7 @@ pub(crate) const IDEMPOTENCY_KEY: &str = "idempotency-key";
 pub(crate) const LAST_EVENT_ID: &str = "last-event-id";
 
 /// The header that marks a response in which the daemon's paths were redacted. Such a body does not match its hash.
-pub(crate) const REDACTED: &str = "anthill-redacted";
+pub(crate) const REDACTED_HEADER: &str = "anthill-redacted";
 
 /// The name of an event that holds a [`Frame`](anthill_contracts::job::event::Frame); its id is the frame's number.
 pub(crate) const FRAME_EVENT: &str = "frame";

@@ -15,7 +15,7 @@ use crate::problem::Problem;
 use crate::route::Route;
 
 /// The path to which workers send the messages of leased tasks.
-pub(crate) const MESSAGES: &str = "/v1/worker/messages";
+pub(crate) const MESSAGES_PATH: &str = "/v1/worker/messages";
 
 type ProviderExtension = Extension<Arc<dyn ServiceProvider>>;
 
@@ -40,7 +40,7 @@ pub(crate) fn routes() -> Vec<Route> {
         .takes::<LeaseRequest>()
         .returns::<LeaseResponse>(),
         Route::post(
-            MESSAGES,
+            MESSAGES_PATH,
             CallerRole::Developer,
             "Send a numbered message of a leased task",
             send,

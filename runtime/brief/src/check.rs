@@ -15,7 +15,7 @@ mod quality;
 mod quotes;
 
 pub use brief::check_brief;
-pub use findings::{FindingsRule, check_findings};
+pub use findings::{FindingsRequirements, check_findings};
 pub use quality::ScoringTarget;
 
 /// Maximum number of violations reported per review. A worker with more than this starts over anyway.

@@ -10,8 +10,8 @@ mod outline;
 mod provenance;
 
 pub use findings::{
-    claims_of, drop_quarantined, locate_findings, named_paths, quoted_paths, select_findings,
-    without_quotes_of,
+    claims_with_quotes, drop_quarantined, locate_findings, named_paths, quoted_paths, select_findings,
+    without_quotes_from,
 };
 pub use markdown::render_markdown;
 pub use outline::{brief_from_findings, brief_from_outline, partial_brief};

@@ -44,7 +44,7 @@ pub fn answer(request: &ModelRequest) -> SimulatedReply {
     let tokens_max = request.answer_tokens_max;
     let asked = RequestData::from_request(request);
     match &asked {
-        RequestData::Prompt => text_response(summary(last_user_text(&request.messages)), tokens_max),
+        RequestData::Prompt => text_response(summarize(last_user_text(&request.messages)), tokens_max),
         RequestData::Read {
             question,
             passages,
@@ -54,7 +54,7 @@ pub fn answer(request: &ModelRequest) -> SimulatedReply {
         } => {
             let strategy = ReadingStrategy::parse_or_default(strategy.as_deref());
             fit_to_tokens(
-                read::report(question, passages, *claims_max as usize, strategy),
+                read::read_document(question, passages, *claims_max as usize, strategy),
                 tokens_max,
                 shrink,
             )
@@ -71,7 +71,11 @@ pub fn answer(request: &ModelRequest) -> SimulatedReply {
                 claims: *claims_max as usize,
                 words: *words_max as usize,
             };
-            fit_to_tokens(write::outline(findings, room), tokens_max, write::drop_last)
+            fit_to_tokens(
+                write::build_outline(findings, room),
+                tokens_max,
+                write::drop_last_claim,
+            )
         }
         RequestData::Answer {
             question,
@@ -86,7 +90,7 @@ pub fn answer(request: &ModelRequest) -> SimulatedReply {
                     stop: StopReason::ToolCalls,
                 };
             }
-            let report = read::report(
+            let report = read::read_document(
                 question,
                 &search::sorted_passages(found),
                 *claims_max as usize,
@@ -94,9 +98,11 @@ pub fn answer(request: &ModelRequest) -> SimulatedReply {
             );
             fit_to_tokens(report, tokens_max, shrink)
         }
-        RequestData::Judge { claims, .. } => fit_to_tokens(judge::opinion(claims), tokens_max, |opinion| {
-            opinion.reasons.pop().is_some()
-        }),
+        RequestData::Judge { claims, .. } => {
+            fit_to_tokens(judge::review_claims(claims), tokens_max, |opinion| {
+                opinion.reasons.pop().is_some()
+            })
+        }
         RequestData::Plan { example, .. } => fit_to_tokens(example.clone(), tokens_max, |_| false),
     }
 }
@@ -135,7 +141,7 @@ fn text_response(text: String, tokens_max: u32) -> SimulatedReply {
         text: if fits {
             text
         } else {
-            words::head(&text, bytes_max).to_owned()
+            words::truncate_bytes(&text, bytes_max).to_owned()
         },
         tool_calls: Vec::new(),
         stop: if fits { StopReason::End } else { StopReason::Length },
@@ -154,8 +160,8 @@ fn last_user_text(messages: &[Message]) -> &str {
 }
 
 /// Returns the most central sentences of a text, in their original order.
-fn summary(text: &str) -> String {
-    read::most_central(text, SUMMARY_SENTENCES).join(" ")
+fn summarize(text: &str) -> String {
+    read::most_central_sentences(text, SUMMARY_SENTENCES).join(" ")
 }
 
 #[cfg(test)]

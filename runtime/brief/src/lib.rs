@@ -8,7 +8,7 @@
 
 use anthill_bundle::folder::{self, Files, RuntimeCatalog};
 use anthill_contracts::job::bundle::Bundle;
-use anthill_contracts::ports::native::Natives;
+use anthill_contracts::ports::native::NativeRegistry;
 
 pub mod answer;
 pub mod brief;
@@ -67,8 +67,8 @@ const FILES: &[(&str, &str)] = &[
 ];
 
 /// Returns the native composers and checks that the bundle refers to.
-pub fn natives() -> Natives {
-    Natives::default()
+pub fn natives() -> NativeRegistry {
+    NativeRegistry::default()
         .composer("brief/findings", roles::FindingsComposer)
         .composer("brief/outline", roles::OutlineComposer)
         .composer("brief/answer", roles::AnswerComposer)

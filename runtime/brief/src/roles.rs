@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::id::ModelName;
-use anthill_contracts::job::artifact::{Violation, body_of};
+use anthill_contracts::job::artifact::{Violation, encode_body};
 use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::document::{DocumentSlice, Passage};
 use anthill_contracts::job::listed_inputs;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::native::{
-    AnswerError, CheckVerdict, Composer, Composition, NativeCheck, NativeError, PromptMaterial, PromptPiece,
-    Ranking, TaskView, ValidatedAnswer, WorkView,
+    AnswerError, CheckVerdict, Composer, Composition, NativeCheck, NativeError, PieceRanking, PromptMaterial,
+    PromptPiece, TaskView, ValidatedAnswer, WorkView,
 };
 use anthill_contracts::ports::sources::InputSources;
 use serde::Serialize;
@@ -23,7 +23,7 @@ use serde_json::{Map, Value, json};
 
 use crate::answer::{FindingsAnswer, OutlineAnswer};
 use crate::brief::{Brief, Finding, Findings};
-use crate::check::{FindingsRule, ScoringTarget, check_brief, check_findings};
+use crate::check::{FindingsRequirements, ScoringTarget, check_brief, check_findings};
 use crate::compose;
 use crate::extract::{self, ReaderReport};
 use crate::limits::BriefLimits;
@@ -120,7 +120,7 @@ impl Composition for ReaderComposition {
             ),
             pieces: pieces.collect(),
             list: "passages",
-            ranking: Ranking::ByQuestion,
+            ranking: PieceRanking::ByQuestion,
         }
     }
 
@@ -134,7 +134,7 @@ impl Composition for ReaderComposition {
         let findings = placed.map_err(|error| AgentFailure::from(&error))?;
         // If the document has changed, a missing quotation is not the model's fault.
         listed_inputs::ensure_unchanged(sources, Some(&self.slice))?;
-        Ok(body_of(&drop_unlocated(ReaderReport {
+        Ok(encode_body(&drop_unlocated(ReaderReport {
             body: findings,
             evidence,
         })))
@@ -193,7 +193,7 @@ impl Composer for OutlineComposer {
             &coverage,
             &BriefLimits::from_spec(spec),
         );
-        Ok(Some(body_of(&compose::with_provenance(brief, sources)?)))
+        Ok(Some(encode_body(&compose::with_provenance(brief, sources)?)))
     }
 }
 
@@ -210,7 +210,7 @@ impl Composition for WriterComposition {
             })),
             pieces: numbered_findings(&self.findings),
             list: "findings",
-            ranking: Ranking::Listed,
+            ranking: PieceRanking::Listed,
         }
     }
 
@@ -221,7 +221,7 @@ impl Composition for WriterComposition {
     ) -> Result<Vec<u8>, AnswerError> {
         let outline: OutlineAnswer = parse_response(answer.value)?;
         let brief = compose::brief_from_outline(&self.spec.goal, &outline, &self.findings, &self.coverage)?;
-        Ok(body_of(&compose::with_provenance(brief, sources)?))
+        Ok(encode_body(&compose::with_provenance(brief, sources)?))
     }
 }
 
@@ -273,14 +273,14 @@ impl Composition for GeneralistComposition {
                 claim.quotes.iter().all(|quote| !set_aside.contains(&quote.path))
             });
         }
-        let parsed = compose::without_quotes_of(parsed, &self.coverage.set_aside);
+        let parsed = compose::without_quotes_from(parsed, &self.coverage.set_aside);
         if had_claims && parsed.claims.is_empty() {
             let paths: Vec<&str> = self.coverage.set_aside.iter().map(String::as_str).collect();
             let detail = format!(
                 "all findings come from documents that have changed: `{}`",
                 paths.join("`, `")
             );
-            return Err(listed_inputs::changed_input(detail).into());
+            return Err(listed_inputs::changed_input_failure(detail).into());
         }
         let named = compose::named_paths(&parsed);
         let findings = compose::locate_findings(parsed, None, &[], sources);
@@ -299,7 +299,7 @@ impl Composition for GeneralistComposition {
         let spec = &self.spec;
         let brief =
             compose::brief_from_findings(&spec.goal, &findings, &coverage, &BriefLimits::from_spec(spec))?;
-        Ok(body_of(&compose::with_provenance(brief, sources)?))
+        Ok(encode_body(&compose::with_provenance(brief, sources)?))
     }
 }
 
@@ -313,7 +313,7 @@ impl NativeCheck for FindingsCheck {
         };
         let path = document.map(|document| document.path.as_str());
         let wanted = ScoringTarget::new(&work.spec, path);
-        let rule = FindingsRule {
+        let rule = FindingsRequirements {
             path,
             claims_max: BriefLimits::from_spec(&work.spec).claims_per_document_max,
             wanted: Some(&wanted),
@@ -426,7 +426,7 @@ fn parse_response<T: DeserializeOwned>(value: Value) -> Result<T, Vec<Violation>
 
 fn brief_for_critic(body: &[u8]) -> Option<PromptMaterial> {
     let brief: Brief = serde_json::from_slice(body).ok()?;
-    claims_for_critic(&compose::claims_of(&brief))
+    claims_for_critic(&compose::claims_with_quotes(&brief))
 }
 
 /// Returns the claims as input for a critic, or `None` if there are none.

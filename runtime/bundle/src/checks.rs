@@ -21,7 +21,7 @@ pub const ANSWERS: &str = "answers";
 const VIOLATIONS_MAX: usize = 20;
 
 /// Prefixes with which a response states that the documents contain no answer.
-const ADMISSIONS: [&str; 6] = [
+const NOT_FOUND_PREFIXES: [&str; 6] = [
     "not found",
     "no answer",
     "i could not find",
@@ -53,7 +53,7 @@ impl NativeCheck for QuotesCheck {
         let body: Value = match serde_json::from_slice(work.body.bytes()) {
             Ok(body) => body,
             Err(error) => {
-                return Ok(rejected(
+                return Ok(rejection_verdict(
                     ReasonCode::ContractViolation,
                     format!("invalid JSON: {error}"),
                 ));
@@ -101,8 +101,8 @@ impl NativeCheck for KnownAnswersCheck {
 pub fn reject_dropped_evidence(body: &[u8], contract: Option<&Contract>) -> Option<CheckVerdict> {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
     let schema = contract.map_or_else(String::new, |contract| contract.schema.schema.to_string());
-    let values = stated_values(&body);
-    let admits = |value: &&Value| value.as_str().is_some_and(is_admission);
+    let values = non_empty_scalars(&body);
+    let admits = |value: &&Value| value.as_str().is_some_and(is_not_found_statement);
     // The schema may require a number or an enum value even if nothing was found, so these do not count as
     // claims.
     let is_forced = |value: &Value| !value.is_string() || schema.contains(&value.to_string());
@@ -110,14 +110,14 @@ pub fn reject_dropped_evidence(body: &[u8], contract: Option<&Contract>) -> Opti
         || values.iter().any(admits) && values.iter().all(|value| admits(value) || is_forced(value));
     let detail = "the answer has no quotation: support it with text copied exactly from a document. If the documents do not \
                   support an answer, give no quotation and write only \"Not found\" in each other text field";
-    (!claims_nothing).then(|| rejected(ReasonCode::QuoteNotFound, detail.to_owned()))
+    (!claims_nothing).then(|| rejection_verdict(ReasonCode::QuoteNotFound, detail.to_owned()))
 }
 
 /// Returns the scalars of an answer, at any depth, except for empty ones.
-fn stated_values(value: &Value) -> Vec<&Value> {
+fn non_empty_scalars(value: &Value) -> Vec<&Value> {
     match value {
-        Value::Object(fields) => fields.values().flat_map(stated_values).collect(),
-        Value::Array(items) => items.iter().flat_map(stated_values).collect(),
+        Value::Object(fields) => fields.values().flat_map(non_empty_scalars).collect(),
+        Value::Array(items) => items.iter().flat_map(non_empty_scalars).collect(),
         Value::Null | Value::Bool(false) => Vec::new(),
         Value::String(text) if text.trim().is_empty() => Vec::new(),
         _ => vec![value],
@@ -125,10 +125,11 @@ fn stated_values(value: &Value) -> Vec<&Value> {
 }
 
 /// Whether a text only states that nothing was found, with no second clause that could claim something.
-fn is_admission(text: &str) -> bool {
+fn is_not_found_statement(text: &str) -> bool {
     let text = text.trim().trim_end_matches('.').to_lowercase().replace('_', " ");
     let breaks = [". ", ",", ";", ":", "(", "\n", " - ", "–", "—", " but "];
-    ADMISSIONS.iter().any(|phrase| text.starts_with(phrase)) && !breaks.iter().any(|mark| text.contains(mark))
+    NOT_FOUND_PREFIXES.iter().any(|phrase| text.starts_with(phrase))
+        && !breaks.iter().any(|mark| text.contains(mark))
 }
 
 /// Collects every quotation in a value, recursively.
@@ -193,7 +194,7 @@ fn quote_error(
     }
 }
 
-fn rejected(reason: ReasonCode, detail: String) -> CheckVerdict {
+fn rejection_verdict(reason: ReasonCode, detail: String) -> CheckVerdict {
     CheckVerdict {
         violations: vec![Violation { reason, detail }],
         score_milli: Some(0),

@@ -102,7 +102,7 @@ impl Contract {
         let lessons = LESSONS_SCHEMA.get_or_init(schema_of::<LessonsAnswer>);
         fields.insert(
             LESSONS.to_owned(),
-            crate::v1::schema(version, lessons["properties"][LESSONS].clone()),
+            crate::v1::restore_schema(version, lessons["properties"][LESSONS].clone()),
         );
         let contract = Self::lazy(&self.schema.name, Arc::new(schema));
         Some(Self {

@@ -24,10 +24,10 @@ mod keys;
 mod lenient;
 mod work;
 
-pub use self::work::{CheckText, RunText};
+pub use self::work::{CheckSetting, RunSetting};
 
 /// The delimiter of front matter.
-const DASHES: &str = "---";
+const DELIMITER: &str = "---";
 
 /// The front matter that precedes a role's instructions.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
@@ -105,7 +105,7 @@ impl NameList {
 pub struct AnthillKeys {
     /// Runs the role without a model: `program: [NAME, ARGUMENT..]`, `worker: {}` for a process that connects to a daemon, or
     /// `native: NAME` for a registered native role.
-    pub run: Option<RunText>,
+    pub run: Option<RunSetting>,
     /// The models for this role, smallest to largest, each as `PROVIDER/NAME`. A task starts with the model that has
     /// the lowest expected cost per accepted result, and escalates to a larger one if checks reject the work. Default:
     /// the job's models.
@@ -132,7 +132,7 @@ pub struct AnthillKeys {
     /// The registered composer that builds the output from the response.
     pub compose: Option<String>,
     /// The checks that the role's work must pass.
-    pub checks: Vec<CheckText>,
+    pub checks: Vec<CheckSetting>,
     /// Maximum number of revisions after the work is rejected, 0 to 8. Default: the job's `review.rounds`.
     pub rounds: Option<u32>,
     /// Whether a plan must verify the role's work again before the job ends.
@@ -172,7 +172,7 @@ impl AnthillKeys {
     pub(crate) fn models_error(&self) -> Option<(String, &'static str)> {
         let models = &self.models;
         let most = RoutingSpec::MODELS_MAX;
-        let is_native = matches!(self.run, Some(RunText(RoleRunner::Native(_))));
+        let is_native = matches!(self.run, Some(RunSetting(RoleRunner::Native(_))));
         if !models.is_empty() && (is_native || self.output.as_deref() == Some(OPINION)) {
             let message =
                 "`models` applies only to workers that call a model; critics use the job's `review.model`";
@@ -295,12 +295,12 @@ fn split(text: &str) -> Result<Option<(&str, &str)>, FileParseError> {
         message: message.to_owned(),
     };
     let (first, rest) = text.split_once('\n').unwrap_or((text, ""));
-    if first.trim_end() != DASHES {
+    if first.trim_end() != DELIMITER {
         let mut filled = text
             .lines()
             .enumerate()
             .filter(|(_, line)| !line.trim().is_empty());
-        return match filled.next().filter(|(_, line)| line.trim() == DASHES) {
+        return match filled.next().filter(|(_, line)| line.trim() == DELIMITER) {
             Some((index, _)) => Err(invalid(
                 index + 1,
                 "the front matter must start on the first line, with `---` alone",
@@ -310,7 +310,7 @@ fn split(text: &str) -> Result<Option<(&str, &str)>, FileParseError> {
     }
     let mut offset = 0;
     for line in rest.split_inclusive('\n') {
-        if line.trim_end() == DASHES {
+        if line.trim_end() == DELIMITER {
             return Ok(Some((&rest[..offset], &rest[offset + line.len()..])));
         }
         offset += line.len();

@@ -1,7 +1,7 @@
 //! The native role that combines outputs, so that a bundle with one per-item role needs no second role.
 
 use anthill_contracts::digest::Blob;
-use anthill_contracts::job::artifact::body_of;
+use anthill_contracts::job::artifact::encode_body;
 use anthill_contracts::job::bundle::{JSON, RoleInput, RoleRunner, RoleSpec, TEXT};
 use anthill_contracts::ports::native::{AnswerError, NativeRole, TaskView};
 use anthill_contracts::ports::sources::InputSources;
@@ -21,7 +21,7 @@ impl NativeRole for Join {
         };
         let values: Option<Vec<Value>> = task.outputs.iter().map(value).collect();
         Ok(match values.filter(|values| !values.is_empty()) {
-            Some(values) => body_of(&values),
+            Some(values) => encode_body(&values),
             None => task.outputs.iter().flat_map(Blob::bytes).copied().collect(),
         })
     }

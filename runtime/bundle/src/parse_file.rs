@@ -165,7 +165,7 @@ pub fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<T, FileParseError> 
 /// Converts serde's message about a key or value into an error code and a user-facing message.
 fn classify_data_error(key: &str, message: &str) -> (&'static Code, String) {
     if let Some(rest) = message.strip_prefix("unknown field ") {
-        let (unknown, known) = names_in(rest);
+        let (unknown, known) = backticked_names(rest);
         let parent = key
             .strip_suffix(&unknown)
             .unwrap_or_default()
@@ -184,7 +184,7 @@ fn classify_data_error(key: &str, message: &str) -> (&'static Code, String) {
         format!("`{key}`: ")
     };
     if let Some(rest) = message.strip_prefix("unknown variant ") {
-        let (unknown, known) = names_in(rest);
+        let (unknown, known) = backticked_names(rest);
         let hint = hint(&unknown, &known);
         return (
             &codes::SPEC_VALUE,
@@ -230,7 +230,7 @@ pub(crate) fn humanize_serde_message(message: &str) -> String {
 }
 
 /// Returns the names between backticks: the first one, and the rest.
-fn names_in(text: &str) -> (String, Vec<&str>) {
+fn backticked_names(text: &str) -> (String, Vec<&str>) {
     let mut names = text.split('`').skip(1).step_by(2);
     let first = names.next().unwrap_or_default().to_owned();
     (first, names.collect())

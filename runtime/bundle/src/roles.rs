@@ -8,7 +8,7 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::ScopePath;
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::bundle::{
-    Bundle, CLAIM_TOOL, EVERY_TOOL, JSON, PARAMS, RoleInput, RoleRunner, RoleSpec, TEXT, role_of_tool,
+    Bundle, CLAIM_TOOL, EVERY_TOOL, JSON, PARAMS, RoleInput, RoleRunner, RoleSpec, TEXT, tool_role_name,
 };
 use anthill_contracts::job::call::ARGUMENTS_BYTES_MAX;
 use anthill_contracts::job::conversation::CONVERSATION_TOOLS;
@@ -220,7 +220,7 @@ impl Roles {
 
     fn rebuild(&self, bundle: Arc<Bundle>, version: PromptVersion) -> Result<Self, NotReady> {
         let tools = self.tools.values().cloned();
-        let tools: Vec<ToolSpec> = tools.map(|tool| v1::tool(version, tool)).collect();
+        let tools: Vec<ToolSpec> = tools.map(|tool| v1::restore_tool(version, tool)).collect();
         Ok(Self::with_prompts(bundle, version)?
             .with_files(ProgramFiles::clone(&self.files))
             .with_node_tools(&tools))
@@ -251,7 +251,7 @@ impl Roles {
 
     /// Converts a runtime message to its wording in this version of the prompts.
     pub fn versioned_text(&self, text: impl Into<String>) -> String {
-        v1::text(self.version, text.into())
+        v1::restore_text(self.version, text.into())
     }
 
     /// Sets the files that the bundle's programs need.
@@ -280,7 +280,7 @@ impl Roles {
             .filter(|tool| !self.bundle.tools.contains_key(&tool.name));
         for tool in others {
             if tool.only_reads() {
-                let name = role_of_tool(&tool.name);
+                let name = tool_role_name(&tool.name);
                 let role = Arc::new(node_tool_role(tool));
                 let ready = ReadyRole::new(&name, &role, None, &self.bundle, self.version);
                 self.ready.insert(name, Arc::new(ready));
@@ -353,7 +353,7 @@ impl Roles {
         let own = tools.iter().map(|(name, tool)| tool.spec(name));
         // A job keeps using its bundle's tool even if the node has since gained one with the same name.
         let others = there.iter().filter(|tool| !tools.contains_key(&tool.name));
-        let others = others.map(|tool| v1::tool(self.version, tool.clone()));
+        let others = others.map(|tool| v1::restore_tool(self.version, tool.clone()));
         others.chain(own).collect()
     }
 
@@ -610,7 +610,7 @@ fn response_contract(
     let name = role.answer.as_ref().unwrap_or(&role.output);
     let schema = match (bundle.contracts.get(name), name.as_str()) {
         (Some(schema), _) => Arc::clone(schema),
-        (None, OPINION) => Arc::new(v1::schema(version, schema_of::<OpinionAnswer>())),
+        (None, OPINION) => Arc::new(v1::restore_schema(version, schema_of::<OpinionAnswer>())),
         (None, SELECTION) => Arc::new(schema_of::<SelectionAnswer>()),
         // Models can respond only with objects.
         (None, JSON) if role.run == RoleRunner::Model => Arc::new(json!({ "type": "object" })),

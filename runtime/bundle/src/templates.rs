@@ -212,7 +212,7 @@ pub(crate) fn validate(slot: TemplateSlot, text: &str, more: &BTreeSet<&str>) ->
 
 /// Returns an error if a system prompt includes a fragment whose variables are not available in system
 /// prompts.
-pub(crate) fn misplaced_fragment(text: &str) -> Option<TemplateError> {
+pub(crate) fn misplaced_fragment_error(text: &str) -> Option<TemplateError> {
     text.lines().enumerate().find_map(|(index, line)| {
         let line = line.replace('\'', "\"");
         let mut names = ["signals", "failures", "rejected", "user"].into_iter();

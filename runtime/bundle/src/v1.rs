@@ -15,7 +15,7 @@ static PHRASES: LazyLock<Vec<[String; 2]>> = LazyLock::new(|| {
         .expect("the compatibility tests read the table")
 });
 
-pub(crate) fn text(version: PromptVersion, mut text: String) -> String {
+pub(crate) fn restore_text(version: PromptVersion, mut text: String) -> String {
     if version == PromptVersion::V1 {
         for [current, first] in PHRASES.iter() {
             if text.contains(current) {
@@ -26,20 +26,20 @@ pub(crate) fn text(version: PromptVersion, mut text: String) -> String {
     text
 }
 
-pub(crate) fn schema(version: PromptVersion, schema: Value) -> Value {
+pub(crate) fn restore_schema(version: PromptVersion, schema: Value) -> Value {
     if version != PromptVersion::V1 {
         return schema;
     }
-    serde_json::from_str(&text(version, schema.to_string())).unwrap_or(schema)
+    serde_json::from_str(&restore_text(version, schema.to_string())).unwrap_or(schema)
 }
 
-pub(crate) fn tool(version: PromptVersion, tool: ToolSpec) -> ToolSpec {
+pub(crate) fn restore_tool(version: PromptVersion, tool: ToolSpec) -> ToolSpec {
     if version != PromptVersion::V1 {
         return tool;
     }
     ToolSpec {
-        description: text(version, tool.description),
-        schema: Arc::new(schema(version, Value::clone(&tool.schema))),
+        description: restore_text(version, tool.description),
+        schema: Arc::new(restore_schema(version, Value::clone(&tool.schema))),
         ..tool
     }
 }

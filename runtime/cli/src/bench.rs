@@ -57,11 +57,11 @@ pub use daemon::{DaemonOptions, daemon, mcp, recall, workspace};
 pub use effects::effects;
 pub use fanout::fanout;
 pub use gossip::gossip;
-pub use idle::{idle, parked};
+pub use idle::{idle, measure_parked};
 pub use lifecycle::lifecycle;
 pub use programs::programs;
 pub use serve::{ServeOptions, serve};
-pub use telemetry_overhead::watched;
+pub use telemetry_overhead::measure_telemetry;
 
 /// The size and number of repetitions of a benchmark.
 #[derive(Debug, Clone)]
@@ -331,7 +331,7 @@ fn parked_job(dir: &Path) -> Result<JobSpec, UserError> {
 }
 
 /// Installs a metrics recorder, from which the store's batch sizes are read.
-fn recorder() -> Option<PrometheusHandle> {
+fn install_metrics_recorder() -> Option<PrometheusHandle> {
     PrometheusBuilder::new().install_recorder().ok()
 }
 
@@ -345,7 +345,9 @@ fn scraped_value(text: &str, name: &str) -> Option<f64> {
 
 // Former names, for backward compatibility.
 #[doc(hidden)]
-pub use self::{MedianEstimate as Middle, SampleSpread as Spread};
+pub use self::{
+    MedianEstimate as Middle, SampleSpread as Spread, measure_parked as parked, measure_telemetry as watched,
+};
 
 #[cfg(test)]
 mod tests;

@@ -37,7 +37,7 @@ fn run<T>(
 
 /// Runs `future` on a new runtime. Not generic, so that Tokio's schedulers are compiled once instead of per command.
 fn drive(builder: &mut Builder, future: Pin<&mut dyn Future<Output = ()>>) -> Result<(), CommandFailure> {
-    open_files::prepare()?;
+    open_files::raise_limit()?;
     let runtime = builder.enable_all().build().map_err(|error| {
         UserError::new(&codes::DEFECT, format!("cannot start the async runtime: {error}"))
     })?;

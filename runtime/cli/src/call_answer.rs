@@ -56,8 +56,8 @@ impl CallAnswer {
                     u64::from(approval.terms.quorum).saturating_sub(approval.approved_by.len() as u64);
                 format!(
                     "`{tool}` has {} approvals{renewed} and waits for {}: {}",
-                    view::call::tally(approval),
-                    display::counted(missing, "more approver"),
+                    view::call::approval_count_label(approval),
+                    display::count_with_noun(missing, "more approver"),
                     view::call::show_command(row, call),
                 )
             }

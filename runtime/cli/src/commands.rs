@@ -1222,7 +1222,7 @@ impl GlobalOptions {
     /// the job's models.
     pub(crate) fn invocation_for_job(&self, job_id: JobId, data_dir: &Path) -> CliInvocation {
         let call = self.invocation();
-        let known = generated_files::config_of(job_id, data_dir).filter(|_| self.config.is_none());
+        let known = generated_files::job_config_path(job_id, data_dir).filter(|_| self.config.is_none());
         let Some(config) = known else { return call };
         // Add `--data-dir` too, because the job's configuration file may specify another data directory.
         let data_dir = Some(data_dir).filter(|_| self.data_dir.is_none());

@@ -54,7 +54,7 @@ async fn find_daemon(setting: &CommandContext) -> Result<Option<DaemonConnection
         client.ping().await?;
         return Ok(Some(DaemonConnection { client, is_local }));
     }
-    let socket = boot::socket_of(&setting.config.data.dir).ok();
+    let socket = boot::socket_path(&setting.config.data.dir).ok();
     let Some(socket) = socket.filter(|socket| socket.exists()) else {
         return Ok(None);
     };
@@ -70,7 +70,7 @@ async fn find_daemon(setting: &CommandContext) -> Result<Option<DaemonConnection
 /// Returns the data directory in which to record the output directories and configuration files of jobs. If
 /// `--server` names a socket, this is that daemon's data directory, because the daemon needs the record to
 /// exclude results from later jobs' inputs. Otherwise it is this process's data directory.
-pub(crate) fn record_dir(setting: &CommandContext) -> PathBuf {
+pub(crate) fn output_record_dir(setting: &CommandContext) -> PathBuf {
     match setting.server.as_deref().map(str::parse::<Address>) {
         Some(Ok(Address::Socket(socket))) => parent_dir(&socket),
         _ => setting.config.data.dir.clone(),
@@ -102,7 +102,7 @@ pub(crate) async fn try_daemon_services(
 }
 
 /// Returns the client of the daemon, if there is one.
-pub(crate) async fn client(setting: &CommandContext) -> Result<Option<DaemonClient>, UserError> {
+pub(crate) async fn daemon_client(setting: &CommandContext) -> Result<Option<DaemonClient>, UserError> {
     Ok(find_daemon(setting).await?.map(|found| found.client))
 }
 
@@ -135,13 +135,13 @@ pub(crate) async fn require_daemon(
 
 /// Returns read access to jobs: through the daemon if there is one, or else directly from the data directory, even if
 /// another process holds it.
-pub(crate) async fn jobs(setting: &CommandContext) -> Result<Arc<dyn JobReads>, CommandFailure> {
+pub(crate) async fn job_reads(setting: &CommandContext) -> Result<Arc<dyn JobReads>, CommandFailure> {
     if let Some(services) = daemon_services(setting, None).await? {
         return Ok(services.jobs);
     }
     let store = boot::open_read_only(&setting.config)?;
     let data_dir = setting.config.data.dir.clone();
-    let is_held = Arc::new(move || boot::is_held(&data_dir));
+    let is_held = Arc::new(move || boot::is_locked(&data_dir));
     Ok(stored_job_reads(store, boot::clock(), is_held))
 }
 
@@ -168,7 +168,7 @@ pub(crate) fn fetch_missing_bundle(
     setting: &CommandContext,
     job: Option<&Path>,
 ) -> Result<(), CommandFailure> {
-    let Some(name) = job.and_then(crate::job_file::missing_bundle) else {
+    let Some(name) = job.and_then(crate::job_file::missing_bundle_name) else {
         return Ok(());
     };
     crate::blocking::block_on(async {
@@ -178,7 +178,7 @@ pub(crate) fn fetch_missing_bundle(
         match client.services(None).bundles.show(name.clone()).await {
             // The missing directory is reported later.
             Err(problem) if problem.code == &codes::BUNDLE_NOT_FOUND => Ok(()),
-            shown => Ok(crate::bundles::borrow(name.into(), shown?)?),
+            shown => Ok(crate::bundles::register_daemon_bundle(name.into(), shown?)?),
         }
     })
 }
@@ -262,8 +262,7 @@ impl JobBackend {
             spec.plan = None;
             spec.shape = Shape::Auto;
         }
-        let is_named =
-            matches!(&spec.bundle, Some(BundleRef::Folder(name)) if crate::bundles::borrowed(name).is_some());
+        let is_named = matches!(&spec.bundle, Some(BundleRef::Folder(name)) if crate::bundles::daemon_bundle(name).is_some());
         let uploads = match &self.host {
             JobHost::InProcess { .. } => return Ok(spec),
             JobHost::LocalDaemon if is_named => return Ok(spec),

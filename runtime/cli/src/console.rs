@@ -167,14 +167,14 @@ impl Write for CheckedStdout {
 }
 
 /// Writes bytes unchanged to standard output, without a [`Console`].
-pub fn raw(bytes: &[u8]) -> Result<(), CommandFailure> {
+pub fn write_raw(bytes: &[u8]) -> Result<(), CommandFailure> {
     let mut out = CheckedStdout::open();
     out.write_all(bytes)?;
     Ok(out.flush()?)
 }
 
 /// Prints text rendered by clap, in colour if the stream supports it.
-pub fn rendered(text: &clap::builder::StyledStr) -> Result<(), CommandFailure> {
+pub fn print_styled(text: &clap::builder::StyledStr) -> Result<(), CommandFailure> {
     match CheckedStdout::open() {
         CheckedStdout::Open(out) => write!(anstream::AutoStream::auto(out), "{}", text.ansi())?,
         mut rejected @ CheckedStdout::ReadOnly => write!(rejected, "{text}")?,
@@ -202,7 +202,7 @@ const ADVICE_PREFIXES: [&str; 14] = [
 
 /// Splits a message into its problem and a single remedy. Advice at the end of the message replaces the error
 /// code's `remedy`, because it is more specific.
-fn with_one_remedy<'a>(code: &Code, message: &'a str, remedy: &str) -> (&'a str, String) {
+fn split_remedy<'a>(code: &Code, message: &'a str, remedy: &str) -> (&'a str, String) {
     let clauses = message
         .match_indices([':', ';'])
         .filter_map(|(at, _)| Some((&message[..at], message[at + 1..].strip_prefix(' ')?)));
@@ -243,13 +243,13 @@ fn with_one_remedy<'a>(code: &Code, message: &'a str, remedy: &str) -> (&'a str,
 }
 
 /// Prints an error and its remedy: on two lines in a terminal, and otherwise on one, as text or as JSON.
-pub fn report(code: &Code, [message, remedy]: &[String; 2], json: bool) {
+pub fn print_error(code: &Code, [message, remedy]: &[String; 2], json: bool) {
     let line = if json {
         json!({ "error": { "code": code.id, "message": message, "remedy": remedy } }).to_string()
     } else if message.contains("(remedy: ") {
         display::sanitize_line(&format!("error: {}: {message}", code.id)).into_owned()
     } else if io::stderr().is_terminal() {
-        let (message, remedy) = with_one_remedy(code, message, remedy);
+        let (message, remedy) = split_remedy(code, message, remedy);
         format!(
             "error: {}: {}\n  remedy: {}",
             code.id,
@@ -265,7 +265,9 @@ pub fn report(code: &Code, [message, remedy]: &[String; 2], json: bool) {
 
 // Former names, for backward compatibility.
 #[doc(hidden)]
-pub use self::CommandFailure as Failure;
+pub use self::{
+    CommandFailure as Failure, print_error as report, print_styled as rendered, write_raw as raw,
+};
 
 #[cfg(test)]
 mod tests;

@@ -34,7 +34,7 @@ pub(crate) struct CommandContext {
 impl CommandContext {
     /// Returns the configuration for resuming a job in this process. If it specifies no policy, the policy
     /// that was recorded for the job applies.
-    pub(crate) fn config_for(&self, job_id: JobId) -> Result<Config, UserError> {
+    pub(crate) fn config_for_job(&self, job_id: JobId) -> Result<Config, UserError> {
         let recorded = job_policy::recorded_policy(&self.config.data.dir, job_id)?;
         if recorded.is_none() || self.config.policy.file.is_some() {
             return Ok(self.config.clone());

@@ -8,7 +8,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::call::ApprovalVerdict;
 use anthill_contracts::ports::mcp::ANSWER_PREFIX;
-use anthill_contracts::text_file::without_mark;
+use anthill_contracts::text_file::strip_bom;
 use serde_json::Value;
 
 use crate::view::escape;
@@ -42,7 +42,7 @@ impl Assignment {
         let new = match (arguments.get(name), serde_json::from_str(value)) {
             (None, Ok(answer @ Value::Object(_))) if name.starts_with(ANSWER_PREFIX) => answer,
             (None, _) if name.starts_with(ANSWER_PREFIX) => {
-                return Err(invalid(format!(
+                return Err(usage_error(format!(
                     "invalid answer `{name}`: expected a JSON object"
                 )));
             }
@@ -50,12 +50,12 @@ impl Assignment {
                 let names = arguments.as_object().into_iter().flat_map(|fields| fields.keys());
                 let names: Vec<&str> = names.map(String::as_str).collect();
                 let hint = escape::line(&hint(name, &names));
-                return Err(invalid(format!("the call has no argument `{name}`{hint}")));
+                return Err(usage_error(format!("the call has no argument `{name}`{hint}")));
             }
             (Some(Value::String(_)), _) | (Some(Value::Null), Err(_)) => Value::from(value.as_str()),
             (Some(_), Ok(parsed)) => parsed,
             (Some(_), Err(error)) => {
-                return Err(invalid(format!(
+                return Err(usage_error(format!(
                     "invalid JSON for the argument `{name}`: {error}"
                 )));
             }
@@ -69,12 +69,12 @@ impl Assignment {
 pub(crate) fn parse_arguments(text: &str) -> Result<Value, UserError> {
     let json = match text.strip_prefix('@') {
         Some(path) => std::fs::read_to_string(path)
-            .map_err(|error| invalid(format!("cannot read the arguments from `{path}`: {error}")))?,
+            .map_err(|error| usage_error(format!("cannot read the arguments from `{path}`: {error}")))?,
         None => text.to_owned(),
     };
-    let fields = serde_json::from_str(without_mark(&json));
+    let fields = serde_json::from_str(strip_bom(&json));
     let fields =
-        fields.map_err(|error| invalid(format!("invalid `--args`: expected a JSON object: {error}")))?;
+        fields.map_err(|error| usage_error(format!("invalid `--args`: expected a JSON object: {error}")))?;
     Ok(Value::Object(fields))
 }
 
@@ -88,7 +88,7 @@ pub(crate) fn approval_verdict(arguments: &Value, original: &Value) -> ApprovalV
     }
 }
 
-fn invalid(message: String) -> UserError {
+fn usage_error(message: String) -> UserError {
     UserError::new(&codes::USAGE, message)
 }
 

@@ -39,12 +39,12 @@ use crate::job_file::{self, JobFlags};
 use crate::{bundles, document, embedded};
 
 pub use anthill_api::eval::Expect;
-pub use commit::at_commit;
+pub use commit::extract_commit;
 pub use compare::{BundleComparison, ComparedMetric, EvalTally};
 pub use faults::TroubleKind;
 pub use record::{RecordedEval, record};
-pub use runs::{EvalRun, Matrix};
-pub use stored_bundle::{BundleWithFiles, at_address};
+pub use runs::{EvalRun, EvalRunner};
+pub use stored_bundle::{BundleWithFiles, load_by_address};
 
 /// The name of the directory in a bundle that contains its evals.
 pub const FOLDER: &str = "evals";
@@ -103,7 +103,7 @@ impl<'de> Deserialize<'de> for EvalJob {
 
 /// A loaded eval whose job is ready to submit.
 #[derive(Debug, Clone)]
-pub struct ReadyEval {
+pub struct LoadedEval {
     /// The file name, without its extension.
     pub name: String,
     pub eval: Eval,
@@ -115,7 +115,7 @@ pub struct ReadyEval {
 
 /// Loads the evals in the bundle directory `home`, or only the one named `only`. They run against `bundle`,
 /// which is usually the same directory. All of them are validated before any runs.
-pub fn load_evals(home: &Path, bundle: &Path, only: Option<&str>) -> Result<Vec<ReadyEval>, UserError> {
+pub fn load_evals(home: &Path, bundle: &Path, only: Option<&str>) -> Result<Vec<LoadedEval>, UserError> {
     // Open the bundle first, so that its errors are not reported as errors of a job.
     bundles::open(bundle)?;
     let refused = |message: String| UserError::new(&codes::BUNDLE_INVALID, message);
@@ -157,7 +157,7 @@ fn eval_names(home: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-fn load_one(home: &Path, name: String, bundle: &Path) -> Result<ReadyEval, UserError> {
+fn load_one(home: &Path, name: String, bundle: &Path) -> Result<LoadedEval, UserError> {
     let path = home.join(FOLDER).join(format!("{name}.toml"));
     let refused =
         |flaw: &dyn fmt::Display| UserError::new(&codes::SPEC_VALUE, format!("{}: {flaw}", path.display()));
@@ -186,7 +186,7 @@ fn load_one(home: &Path, name: String, bundle: &Path) -> Result<ReadyEval, UserE
     };
     let shown = file.display().to_string();
     let job = job_file::finalize_spec(spec, (folder, &shown), JobFlags::default())?;
-    Ok(ReadyEval {
+    Ok(LoadedEval {
         name,
         eval,
         job,
@@ -212,7 +212,8 @@ fn merge_limits(own: &BudgetLimits, others: &BudgetLimits) -> BudgetLimits {
 #[doc(hidden)]
 pub use self::{
     BundleComparison as Comparison, BundleWithFiles as KeptBundle, ComparedMetric as Figure,
-    EvalTally as Tally, RecordedEval as Recorded, load_evals as ready,
+    EvalRunner as Matrix, EvalTally as Tally, LoadedEval as ReadyEval, RecordedEval as Recorded,
+    extract_commit as at_commit, load_by_address as at_address, load_evals as ready,
 };
 
 #[cfg(test)]

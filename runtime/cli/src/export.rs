@@ -18,12 +18,12 @@ pub(crate) mod report;
 pub(crate) mod texts;
 
 /// Creates the directory and checks that it is writable.
-pub fn prepare(folder: &Path) -> Result<(), UserError> {
+pub fn prepare_folder(folder: &Path) -> Result<(), UserError> {
     let probe = || -> io::Result<()> {
         fs::create_dir_all(folder)?;
         tempfile::NamedTempFile::new_in(folder).map(drop)
     };
-    probe().map_err(|error| not_writable(folder, &error))
+    probe().map_err(|error| not_writable_error(folder, &error))
 }
 
 /// A job's output directory while a command waits for the result. On drop, a default directory is removed if it is
@@ -42,7 +42,7 @@ impl Drop for ResultFolder {
 
 /// Writes the files of a result and returns their paths.
 pub async fn write(folder: &Path, files: &[ResultFile]) -> Result<Vec<PathBuf>, CommandFailure> {
-    fs::create_dir_all(folder).map_err(|error| not_writable(folder, &error))?;
+    fs::create_dir_all(folder).map_err(|error| not_writable_error(folder, &error))?;
     let mut written = Vec::new();
     for (name, bytes) in files {
         let path = folder.join(name);
@@ -60,7 +60,7 @@ pub(crate) fn file_digests(files: &[ResultFile]) -> Vec<(String, Digest)> {
         .collect()
 }
 
-pub(crate) fn not_writable(folder: &Path, error: &io::Error) -> UserError {
+pub(crate) fn not_writable_error(folder: &Path, error: &io::Error) -> UserError {
     UserError::new(
         &codes::OUTPUT_NOT_WRITABLE,
         format!(
@@ -69,6 +69,10 @@ pub(crate) fn not_writable(folder: &Path, error: &io::Error) -> UserError {
         ),
     )
 }
+
+// Former names, for backward compatibility.
+#[doc(hidden)]
+pub use self::prepare_folder as prepare;
 
 #[cfg(test)]
 mod tests;

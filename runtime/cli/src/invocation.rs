@@ -25,10 +25,10 @@ pub const POLICY: &str = "--policy";
 pub const SERVER: &str = "--server";
 
 /// Commands that use no data directory, and so need none of these options.
-const WITHOUT_OPTIONS: [&str; 4] = ["demo", "help", "explain", "schema"];
+const COMMANDS_WITHOUT_OPTIONS: [&str; 4] = ["demo", "help", "explain", "schema"];
 
 /// Other commands that use no daemon: they work on local files or start their own node.
-const WITHOUT_SERVER: [&str; 13] = [
+const COMMANDS_WITHOUT_SERVER: [&str; 13] = [
     "backup",
     "bench",
     "bundle check",
@@ -123,7 +123,7 @@ impl CliInvocation {
     /// Returns the full shell command for `words`, such as `job show ID`. It is valid in the current directory.
     pub fn command(&self, words: &str) -> String {
         let first = words.split(' ').next().unwrap_or_default();
-        let options = Some(&*self.options).filter(|_| !WITHOUT_OPTIONS.contains(&first));
+        let options = Some(&*self.options).filter(|_| !COMMANDS_WITHOUT_OPTIONS.contains(&first));
         let server = Some(&*self.server).filter(|_| takes_server(words));
         let options = options.unwrap_or_default();
         let server = server.unwrap_or_default();
@@ -166,11 +166,14 @@ pub fn takes_server(words: &str) -> bool {
         let rest = words.strip_prefix(*command);
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
     };
-    !WITHOUT_OPTIONS.iter().chain(&WITHOUT_SERVER).any(begins)
+    !COMMANDS_WITHOUT_OPTIONS
+        .iter()
+        .chain(&COMMANDS_WITHOUT_SERVER)
+        .any(begins)
 }
 
 /// Formats a path as a shell argument.
-pub fn path(path: &Path) -> String {
+pub fn quote_path(path: &Path) -> String {
     // A path that starts with `-` would be parsed as an option.
     let is_option = path.as_os_str().as_encoded_bytes().starts_with(b"-");
     let typed = if is_option {

@@ -18,7 +18,7 @@ use anthill_contracts::job::rows::RowsSpec;
 use anthill_contracts::job::spec::{InputSpec, JobSpec};
 use anthill_contracts::job::table::TableFormat;
 use anthill_contracts::job::workspace::WorkspaceSpec;
-use anthill_contracts::text_file::without_mark;
+use anthill_contracts::text_file::strip_bom;
 use serde_json::json;
 
 use crate::{bundles, document};
@@ -207,7 +207,7 @@ pub fn raised_limits(flags: &[BudgetFlag]) -> Result<Option<BudgetLimits>, UserE
 
 /// Builds a job from `path`, which is a job file, an agent file or a directory of roles. Without a path, builds a job
 /// for the built-in bundle from the flags alone.
-pub fn load_or_make(path: Option<&Path>, flags: JobFlags) -> Result<JobSpec, UserError> {
+pub fn load_or_build(path: Option<&Path>, flags: JobFlags) -> Result<JobSpec, UserError> {
     match path {
         Some(path)
             if path
@@ -237,7 +237,7 @@ pub fn load_or_make(path: Option<&Path>, flags: JobFlags) -> Result<JobSpec, Use
 
 /// Returns the name of the bundle that a job file refers to, if no file or directory of that name is next to
 /// the job file.
-pub(crate) fn missing_bundle(path: &Path) -> Option<String> {
+pub(crate) fn missing_bundle_name(path: &Path) -> Option<String> {
     let spec: JobSpec = document::load(path.is_file().then_some(path)?, &codes::SPEC_MISSING).ok()?;
     let name = String::from(spec.bundle?);
     (is_name(&name) && !path.with_file_name(&name).exists()).then_some(name)
@@ -305,7 +305,7 @@ fn team_job(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
     }
     spec.budget.steps = Some(TEAM_STEPS);
     spec.work.steps_per_task_max = TEAM_STEPS_PER_TASK;
-    let roles = bundles::of_job(&spec)?;
+    let roles = bundles::roles_for_job(&spec)?;
     let bundle = roles.bundle();
     if !bundle.plans.contains_key(bundle.default_plan(0)) {
         let message = format!(
@@ -346,14 +346,14 @@ pub fn finalize_spec(
     flags: JobFlags,
 ) -> Result<JobSpec, UserError> {
     if let Some(BundleRef::Folder(bundle)) = &mut spec.bundle
-        && bundles::borrowed(bundle).is_none()
+        && bundles::daemon_bundle(bundle).is_none()
     {
         *bundle = folder.join(&*bundle);
     }
     resolve_inputs(&mut spec, folder, flags.inputs)?;
     flags.rows.apply(&mut spec, folder)?;
     if let Some(goal) = flags.goal {
-        without_mark(&goal).clone_into(&mut spec.goal);
+        strip_bom(&goal).clone_into(&mut spec.goal);
     }
     if let Some(model) = flags.model {
         // An explicit model disables the automatic choice of models.
@@ -364,7 +364,7 @@ pub fn finalize_spec(
     }
     spec.budget = apply_budget_flags(spec.budget, &flags.budget);
     check_limits(&spec.budget)?;
-    let roles = bundles::of_job(&spec)?;
+    let roles = bundles::roles_for_job(&spec)?;
     let spec = Arc::unwrap_or_clone(with_rows_plan(Arc::new(spec), roles.bundle())?);
     validate_spec(&spec, &roles)?;
     if let Some(reason) = spec.plan.iter().find_map(|plan| {
@@ -427,7 +427,7 @@ fn check_limits(limits: &BudgetLimits) -> Result<(), UserError> {
 
 // Former names, for backward compatibility.
 #[doc(hidden)]
-pub use self::finalize_spec as ready;
+pub use self::{finalize_spec as ready, load_or_build as load_or_make};
 
 #[cfg(test)]
 mod tests;

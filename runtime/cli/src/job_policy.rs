@@ -42,7 +42,7 @@ pub(crate) fn recorded_policy(data_dir: &Path, job_id: JobId) -> Result<Option<P
 
 /// Fails if the data directory belongs to a stopped daemon whose policy or limits `config` lacks, because a
 /// job in this process would bypass them.
-pub(crate) fn require_daemon_controls(config: &Config) -> Result<(), UserError> {
+pub(crate) fn require_daemon_restrictions(config: &Config) -> Result<(), UserError> {
     let Some(control) = anthill_daemon::policy::missing_restriction(config) else {
         return Ok(());
     };

@@ -13,7 +13,7 @@ use anthill_contracts::ports::store::JobRow;
 const PAGE_ROWS: usize = 200;
 
 /// Whether a reason code means that a call waits for a person.
-pub(crate) const fn is_parked(reason: Option<ReasonCode>) -> bool {
+pub(crate) const fn waits_for_person(reason: Option<ReasonCode>) -> bool {
     matches!(
         reason,
         Some(ReasonCode::AwaitingApproval | ReasonCode::EffectInDoubt)
@@ -37,7 +37,7 @@ pub(crate) async fn parked_tasks(
             rows_max,
             ..all_calls_filter(Some(job.job_id))
         };
-        let calls = read(jobs, filter, |_| true).await?;
+        let calls = read_calls(jobs, filter, |_| true).await?;
         parked.extend(calls.iter().map(|view| (view.row.task_id, state)));
     }
     Ok(parked)
@@ -53,7 +53,7 @@ pub(crate) fn all_calls_filter(job_id: Option<JobId>) -> CallFilter {
 }
 
 /// Returns the calls that pass both the filter and the predicate, from as many pages as needed.
-pub(crate) async fn read(
+pub(crate) async fn read_calls(
     jobs: &dyn JobReads,
     mut filter: CallFilter,
     keep: impl Fn(&CallRow) -> bool,

@@ -92,7 +92,7 @@ use std::panic::{self};
 use std::process::ExitCode;
 
 use anthill_contracts::codes;
-use anthill_contracts::ports::native::Natives;
+use anthill_contracts::ports::native::NativeRegistry;
 use clap::error::ErrorKind;
 
 use crate::console::{CommandFailure, Console};
@@ -100,8 +100,8 @@ use crate::invocation::CliInvocation;
 
 /// Like [`run`], but with your own native roles, composers and checks. Call it once, before anything else in this
 /// crate, because later registrations are ignored.
-pub fn run_with(arguments: impl IntoIterator<Item = OsString>, natives: Natives) -> ExitCode {
-    bundles::register(natives);
+pub fn run_with(arguments: impl IntoIterator<Item = OsString>, natives: NativeRegistry) -> ExitCode {
+    bundles::register_natives(natives);
     run(arguments)
 }
 
@@ -129,7 +129,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         },
         Err(panic) => (panic_error(&*panic), (json_wanted, CliInvocation::default())),
     };
-    console::report(problem.code, &call.message_and_remedy(&problem), json);
+    console::print_error(problem.code, &call.message_and_remedy(&problem), json);
     ExitCode::from(problem.code.exit)
 }
 
@@ -172,7 +172,7 @@ fn handle_parse_error(error: &clap::Error) -> Result<u8, CommandFailure> {
             | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
     );
     if asked {
-        console::rendered(&error.render())?;
+        console::print_styled(&error.render())?;
         return Ok(0);
     }
     let text = error.render().to_string();
@@ -181,7 +181,11 @@ fn handle_parse_error(error: &clap::Error) -> Result<u8, CommandFailure> {
         _ => None,
     };
     let hint = missing.map_or_else(String::new, |command| format!("; `anthill {command}` lists them"));
-    Err(UserError::new(&codes::USAGE, without_database_url(usage_line(&text)) + &hint).into())
+    Err(UserError::new(
+        &codes::USAGE,
+        without_database_url(one_line_message(&text)) + &hint,
+    )
+    .into())
 }
 
 /// Returns the command that lists the possible values of the first missing argument, such as `job list` for
@@ -203,7 +207,7 @@ fn listing_command(rendered: &str) -> Option<&'static str> {
 }
 
 /// Extracts the message and tips from clap's error text, without the usage below them.
-fn usage_line(rendered: &str) -> String {
+fn one_line_message(rendered: &str) -> String {
     rendered
         .lines()
         .map(str::trim)

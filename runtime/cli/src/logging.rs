@@ -6,17 +6,17 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_daemon::config::{LogFormat, TelemetryConfig};
 use anthill_daemon::notices;
-use anthill_daemon::telemetry::{LogFilterHandle, filter_of};
+use anthill_daemon::telemetry::{LogFilterHandle, log_filter};
 use indicatif::MultiProgress;
 use tracing_subscriber::fmt::format::FmtSpan;
 
 /// The default log filter of commands other than the daemon. They report their own errors in one line, so only warnings
 /// that appear nowhere else are logged.
-const COMMAND_LOG: &str = "off,anthill_notice=warn";
+const DEFAULT_LOG_FILTER: &str = "off,anthill_notice=warn";
 
 /// Initializes logging. `bars` holds the terminal's progress bars.
 pub(crate) fn start(config: &TelemetryConfig, bars: &MultiProgress) -> Result<LogFilterHandle, UserError> {
-    let filter = filter_of(config, COMMAND_LOG)?;
+    let filter = log_filter(config, DEFAULT_LOG_FILTER)?;
     let bars = bars.clone();
     let coloured = anstream::AutoStream::choice(&io::stderr()) != anstream::ColorChoice::Never;
     let builder = tracing_subscriber::fmt()

@@ -23,17 +23,17 @@ use crate::config::Config;
 use crate::{boot, learning};
 
 /// Opens the knowledge store for reading, even if another process owns it.
-pub(crate) fn reads(config: &Config, caller: &Caller) -> Result<Arc<dyn KnowledgeReads>, UserError> {
+pub(crate) fn open_reads(config: &Config, caller: &Caller) -> Result<Arc<dyn KnowledgeReads>, UserError> {
     let store = boot::open_knowledge_read_only(config)?.ok_or_else(|| {
         let message = format!("no knowledge is stored in {} yet", config.data.dir.display());
         UserError::new(&codes::DATA_MISSING, message)
     })?;
-    Ok(service(config, Arc::new(store), AuxiliaryStores::default()).reads(caller))
+    Ok(build_service(config, Arc::new(store), AuxiliaryStores::default()).reads(caller))
 }
 
 /// Opens the knowledge store exclusively, for changes. The returned `OfflineKnowledge` locks the data
 /// directory and must be stopped afterwards.
-pub(crate) async fn control(
+pub(crate) async fn open_control(
     config: &Config,
     caller: &Caller,
 ) -> Result<(Arc<dyn KnowledgeControl>, OfflineKnowledge), UserError> {
@@ -43,7 +43,7 @@ pub(crate) async fn control(
     };
     let control: Arc<dyn ControlStore> = Arc::new(boot::open_control(&config.data.dir)?);
     let alone = OfflineKnowledge::start(config).await?;
-    let service = service(
+    let service = build_service(
         config,
         Arc::clone(&alone.store) as _,
         AuxiliaryStores {
@@ -61,7 +61,7 @@ struct AuxiliaryStores {
     control: Option<Arc<dyn ControlStore>>,
 }
 
-fn service(
+fn build_service(
     config: &Config,
     store: Arc<dyn KnowledgeStore>,
     AuxiliaryStores { jobs, control }: AuxiliaryStores,

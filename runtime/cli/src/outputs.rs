@@ -32,7 +32,9 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_daemon::generated_files::record::{self, OutputFolderRecord};
-use anthill_daemon::generated_files::{relative_to_current_dir, resolve_links, unreadable, written};
+use anthill_daemon::generated_files::{
+    relative_to_current_dir, resolve_links, unchanged_files, unreadable_record_error,
+};
 use anthill_daemon::results::{self, ResultFile};
 use serde_json::Value;
 
@@ -78,7 +80,7 @@ impl Outputs {
         let mut private = DirBuilder::new();
         private.recursive(true).mode(0o700);
         let made = private.create(data_dir).and_then(|()| data_dir.canonicalize());
-        let data_dir = made.map_err(|error| unwritable(data_dir, &error))?;
+        let data_dir = made.map_err(|error| unwritable_error(data_dir, &error))?;
         Ok(Self {
             data_dir,
             config: None,
@@ -137,11 +139,11 @@ impl Outputs {
         mut target: OutputTarget,
         job: Option<JobId>,
     ) -> Result<OutputTarget, CommandFailure> {
-        self.change(|record| {
+        self.update(|record| {
             if job.is_some() {
                 record.relocate_if_taken(&mut target)?;
             }
-            record.remember(&target, job)?;
+            record.record_folder(&target, job)?;
             Ok(target)
         })
         .await
@@ -151,20 +153,21 @@ impl Outputs {
     /// this before writing them, so that they are not mistaken for documents if the process is killed in
     /// between.
     pub async fn announce(&self, target: &OutputTarget, files: &[ResultFile]) -> Result<(), CommandFailure> {
-        self.announce_contents(target, &export::file_digests(files)).await
+        self.announce_digests(target, &export::file_digests(files)).await
     }
 
-    /// Like [`Self::announce`], but takes the files' hashes.
-    pub(crate) async fn announce_contents(
+    /// Like [`Self::record_files`], but takes the files' hashes.
+    pub(crate) async fn announce_digests(
         &self,
         target: &OutputTarget,
         files: &[(String, Digest)],
     ) -> Result<(), CommandFailure> {
-        self.change(|record| record.announce(target, files)).await
+        self.update(|record| record.record_files(target, files)).await
     }
 
     fn read(&self) -> Result<OutputRecord, UserError> {
-        let folders = record::read(&self.data_dir).map_err(|error| unreadable(&self.data_dir, &error))?;
+        let folders =
+            record::read(&self.data_dir).map_err(|error| unreadable_record_error(&self.data_dir, &error))?;
         Ok(OutputRecord {
             data_dir: self.data_dir.clone(),
             folders,
@@ -173,11 +176,11 @@ impl Outputs {
     }
 
     /// Modifies the record under an exclusive lock.
-    async fn change<T>(
+    async fn update<T>(
         &self,
         change: impl FnOnce(&mut OutputRecord) -> Result<T, UserError>,
     ) -> Result<T, CommandFailure> {
-        let failed = |error: io::Error| unwritable(&self.data_dir, &error);
+        let failed = |error: io::Error| unwritable_error(&self.data_dir, &error);
         // Lock the directory itself, which avoids a separate lock file.
         let lock = File::open(&self.data_dir).map_err(failed)?;
         lock.lock().map_err(failed)?;
@@ -211,7 +214,7 @@ impl OutputRecord {
             file_names: results::possible_names(spec, bundle),
             chosen_for: out.is_none().then(|| spec.name.clone()),
         };
-        target.folder = out.unwrap_or_else(|| self.free_folder(&spec.name, &target));
+        target.folder = out.unwrap_or_else(|| self.find_free_folder(&spec.name, &target));
         target
     }
 
@@ -240,13 +243,13 @@ impl OutputRecord {
         };
         target.folder = out
             .or_else(|| started.map(|(folder, _)| relative_to_current_dir(&folder.path)))
-            .unwrap_or_else(|| self.free_folder(&spec.name, &target));
+            .unwrap_or_else(|| self.find_free_folder(&spec.name, &target));
         target
     }
 
     /// Returns the files in `folder` that a job wrote and that are unmodified.
     fn earlier_results(&self, folder: &Path) -> Vec<PathBuf> {
-        let files = self.entry(folder).into_iter().flat_map(written);
+        let files = self.entry(folder).into_iter().flat_map(unchanged_files);
         files.map(|file| relative_to_current_dir(&file)).collect()
     }
 
@@ -260,15 +263,15 @@ impl OutputRecord {
     fn relocate_if_taken(&self, target: &mut OutputTarget) -> Result<(), UserError> {
         let chosen = target.chosen_for.clone();
         if let Some(name) = chosen.filter(|_| self.is_taken(&target.folder, target)) {
-            target.folder = self.free_folder(&name, target);
-            export::prepare(&target.folder)?;
+            target.folder = self.find_free_folder(&name, target);
+            export::prepare_folder(&target.folder)?;
         }
         Ok(())
     }
 
     /// Records the target's directory, which must exist, before a job writes to it.
-    fn remember(&mut self, target: &OutputTarget, job: Option<JobId>) -> Result<(), UserError> {
-        let failed = |error: io::Error| unwritable(&self.data_dir, &error);
+    fn record_folder(&mut self, target: &OutputTarget, job: Option<JobId>) -> Result<(), UserError> {
+        let failed = |error: io::Error| unwritable_error(&self.data_dir, &error);
         let path = target.folder.canonicalize().map_err(failed)?;
         let known = self.folders.iter().position(|known| known.path == path);
         let known = known.and_then(|position| self.folders.remove(position));
@@ -300,18 +303,18 @@ impl OutputRecord {
     }
 
     /// Records files that are about to be written. Fails if they would overwrite a file that must be preserved.
-    fn announce(&mut self, target: &OutputTarget, files: &[(String, Digest)]) -> Result<(), UserError> {
+    fn record_files(&mut self, target: &OutputTarget, files: &[(String, Digest)]) -> Result<(), UserError> {
         let contents: Vec<Digest> = files.iter().map(|(_, content)| *content).collect();
         for (name, content) in files {
             // Overwriting a file with identical content loses nothing.
             let is_there =
-                record::content(&target.folder.join(name)).is_ok_and(|there| there == Some(*content));
+                record::content_digest(&target.folder.join(name)).is_ok_and(|there| there == Some(*content));
             if !is_there {
                 self.check_file(target, name)?;
             }
         }
         if self.entry(&target.folder).is_none() {
-            self.remember(target, None)?;
+            self.record_folder(target, None)?;
         }
         let path = resolve_links(&target.folder);
         if let Some(folder) = self.folders.iter_mut().find(|folder| folder.path == path) {
@@ -350,7 +353,7 @@ impl OutputRecord {
     }
 
     /// Returns the first of `NAME`, `NAME-2` and so on that has no conflicting files and is not taken by another job.
-    fn free_folder(&self, name: &str, wanted: &OutputTarget) -> PathBuf {
+    fn find_free_folder(&self, name: &str, wanted: &OutputTarget) -> PathBuf {
         let is_free = |folder: &PathBuf| {
             let target = OutputTarget {
                 folder: folder.clone(),
@@ -372,7 +375,7 @@ impl OutputRecord {
             let message = format!("cannot overwrite `{}`: {why}", path.display());
             Err(UserError::new(&codes::OUTPUT_NOT_WRITABLE, message))
         };
-        let content = match record::content(&path) {
+        let content = match record::content_digest(&path) {
             Ok(Some(content)) => content,
             Ok(None) => return Ok(()),
             Err(error) => return refused(&error.to_string()),
@@ -434,7 +437,7 @@ impl OutputTarget {
     }
 }
 
-fn unwritable(data_dir: &Path, error: &io::Error) -> UserError {
+fn unwritable_error(data_dir: &Path, error: &io::Error) -> UserError {
     let message = format!(
         "the data directory `{}` cannot be written: {error}",
         data_dir.display()

@@ -24,7 +24,7 @@ use anthill_contracts::id::{JobId, ModelName, TaskId};
 use anthill_contracts::job::bundle::{Bundle, BundleRef};
 use anthill_contracts::job::comparison::JobComparison;
 use anthill_contracts::job::document::SkippedFile;
-use anthill_contracts::job::provenance::{ForkRequest, name_of_copy};
+use anthill_contracts::job::provenance::{ForkRequest, copy_job_name};
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::knowledge::usage::JobLessons;
@@ -117,7 +117,7 @@ impl<'a> JobSession<'a> {
             (place, None, None)
         } else {
             let config = configure()?;
-            job_policy::require_daemon_controls(&config)?;
+            job_policy::require_daemon_restrictions(&config)?;
             let metrics = serve_metrics(setting, &view)?;
             (
                 JobBackend::in_process(&config).await?,
@@ -125,7 +125,7 @@ impl<'a> JobSession<'a> {
                 config.policy.file,
             )
         };
-        let outputs = match Outputs::open(&connect::record_dir(setting)) {
+        let outputs = match Outputs::open(&connect::output_record_dir(setting)) {
             Ok(outputs) => outputs,
             Err(problem) => return backend.close_after(Err(problem)).await,
         };
@@ -162,7 +162,7 @@ impl<'a> JobSession<'a> {
     /// Runs a new job to its end and returns the exit code.
     pub async fn run(mut self, spec: JobSpec, out: Option<PathBuf>) -> Result<u8, CommandFailure> {
         match self.submit(spec, out).await {
-            Ok(started) => Box::pin(self.follow(started)).await,
+            Ok(started) => Box::pin(self.follow_and_conclude(started)).await,
             Err(failure) => self.close_with_error(failure.into_problem()).await,
         }
     }
@@ -170,7 +170,7 @@ impl<'a> JobSession<'a> {
     /// Runs a job of one tool call, and prints its result instead of writing files.
     pub(crate) async fn try_tool(mut self, spec: JobSpec) -> Result<u8, CommandFailure> {
         let submitting = async {
-            let bundle = Bundle::clone(bundles::of_job(&spec)?.bundle());
+            let bundle = Bundle::clone(bundles::roles_for_job(&spec)?.bundle());
             let spec = self
                 .backend
                 .prepare_spec(spec, &bundle, self.outputs.data_dir())
@@ -186,7 +186,7 @@ impl<'a> JobSession<'a> {
             Ok(job_id) => job_id,
             Err(failure) => return self.close_with_error(failure.into_problem()).await,
         };
-        let Some(row) = self.finish(job_id, 1).await? else {
+        let Some(row) = self.follow_until_stopped(job_id, 1).await? else {
             return Ok(crate::os_signals::KILLED_EXIT);
         };
         let jobs = &*self.backend.jobs;
@@ -205,7 +205,7 @@ impl<'a> JobSession<'a> {
                 }
             }
             None if row.status.is_terminal() => Ok(()),
-            None => watching::summary(jobs, &row, &self.call, None)
+            None => watching::build_summary(jobs, &row, &self.call, None)
                 .await?
                 .print(self.console),
         };
@@ -215,7 +215,7 @@ impl<'a> JobSession<'a> {
 
     /// Checks that the result can be written, and submits the job.
     async fn submit(&mut self, spec: JobSpec, out: Option<PathBuf>) -> Result<SessionRun, CommandFailure> {
-        let bundle = Bundle::clone(bundles::of_job(&spec)?.bundle());
+        let bundle = Bundle::clone(bundles::roles_for_job(&spec)?.bundle());
         let (target, folder) = self.prepare_output((&spec, &bundle), out).await?;
         self.view.prelude("listing files");
         let submission = Submission {
@@ -242,7 +242,7 @@ impl<'a> JobSession<'a> {
         let target = self.outputs.target_for_new_job(job, out)?;
         self.outputs.check(&target)?;
         let folder = ResultFolder(target.folder.clone());
-        export::prepare(&target.folder)?;
+        export::prepare_folder(&target.folder)?;
         Ok((self.outputs.remember(target, None).await?, folder))
     }
 
@@ -271,7 +271,7 @@ impl<'a> JobSession<'a> {
     ) -> Result<u8, CommandFailure> {
         let beginning = async {
             let mut spec = JobSpec::clone(&*self.spec(parent).await?);
-            spec.name = name_of_copy("fork", &spec.name);
+            spec.name = copy_job_name("fork", &spec.name);
             let (target, folder) = self
                 .prepare_output((&spec, &self.bundle(parent, &spec).await?), out)
                 .await?;
@@ -282,7 +282,10 @@ impl<'a> JobSession<'a> {
             Ok(started) => started,
             Err(failure) => return self.close_with_error(CommandFailure::into_problem(failure)).await,
         };
-        let Some(row) = self.finish(started.job_id, started.from_seq).await? else {
+        let Some(row) = self
+            .follow_until_stopped(started.job_id, started.from_seq)
+            .await?
+        else {
             return Ok(crate::os_signals::KILLED_EXIT);
         };
         *comparison = Some(self.backend.jobs.compare([parent, row.job_id]).await?);
@@ -296,7 +299,7 @@ impl<'a> JobSession<'a> {
         how: Continuation,
         out: Option<PathBuf>,
     ) -> Result<u8, CommandFailure> {
-        let row = self.row(job_id).await?;
+        let row = self.job_row(job_id).await?;
         let spec = self.spec(job_id).await?;
         let bundle = self.bundle(job_id, &spec).await?;
         let target = self.outputs.target_for_known_job(job_id, (&spec, &bundle), out)?;
@@ -305,7 +308,7 @@ impl<'a> JobSession<'a> {
             self.outputs.check(&target)?;
         }
         let folder = ResultFolder(target.folder.clone());
-        export::prepare(&target.folder)?;
+        export::prepare_folder(&target.folder)?;
         let target = self.outputs.remember(target, Some(job_id)).await?;
         if !how.invalidates_work() && self.has_unwritten_result(&row, &target).await? {
             return self.conclude(&row, &target).await;
@@ -330,7 +333,7 @@ impl<'a> JobSession<'a> {
                     target,
                     _folder: folder,
                 };
-                Box::pin(self.follow(started)).await
+                Box::pin(self.follow_and_conclude(started)).await
             }
             Err(problem) => self.close_with_error(problem).await,
         }
@@ -361,20 +364,20 @@ impl<'a> JobSession<'a> {
 
     /// Undoes the writes of a job that has ended, and returns the exit code.
     pub(crate) async fn compensate(mut self, job_id: JobId) -> Result<u8, CommandFailure> {
-        let seq = self.row(job_id).await?.seq;
+        let seq = self.job_row(job_id).await?.seq;
         watching::replay_past(&*self.backend.jobs, &mut self.view, job_id, seq).await?;
         self.record_policy(job_id).await?;
         if let Err(problem) = self.backend.control.compensate(job_id).await {
             return self.close_with_error(problem).await;
         }
-        let Some(row) = self.finish(job_id, seq + 1).await? else {
+        let Some(row) = self.follow_until_stopped(job_id, seq + 1).await? else {
             return Ok(crate::os_signals::KILLED_EXIT);
         };
         let jobs = &*self.backend.jobs;
         let exit = if row.status.is_terminal() {
-            compensating::report(jobs, &row, self.console).await
+            compensating::print_report(jobs, &row, self.console).await
         } else {
-            let summary = watching::summary(jobs, &row, &self.call, None).await?;
+            let summary = watching::build_summary(jobs, &row, &self.call, None).await?;
             summary.print(self.console).and_then(|()| exit_status(&row))
         };
         self.backend.close().await?;
@@ -385,7 +388,7 @@ impl<'a> JobSession<'a> {
         self.backend.close_after(Err(problem)).await
     }
 
-    async fn row(&self, job_id: JobId) -> Result<JobRow, CommandFailure> {
+    async fn job_row(&self, job_id: JobId) -> Result<JobRow, CommandFailure> {
         Ok(self.backend.jobs.show(job_id).await?.row)
     }
 
@@ -410,7 +413,7 @@ impl<'a> JobSession<'a> {
         let kept = kept.and_then(|body| serde_json::from_slice(body.bytes()).ok());
         Ok(match kept {
             Some(bundle) => bundle,
-            None => Bundle::clone(bundles::of_job(spec)?.bundle()),
+            None => Bundle::clone(bundles::roles_for_job(spec)?.bundle()),
         })
     }
 
@@ -426,9 +429,9 @@ impl<'a> JobSession<'a> {
         let body = self.backend.jobs.body(row.job_id, digest).await?;
         let spec = self.spec(row.job_id).await?;
         let mut files = results::result_files(&row.name, body.bytes())?;
-        files.extend(patch::file(&*self.backend.jobs, row, &spec).await?);
+        files.extend(patch::build_file(&*self.backend.jobs, row, &spec).await?);
         let skipped = self.skipped_files(row.job_id).await?;
-        files.extend(items::file(&*self.backend.jobs, row, body.bytes(), &skipped).await?);
+        files.extend(items::build_file(&*self.backend.jobs, row, body.bytes(), &skipped).await?);
         let effects = Effects::read(&*self.backend.jobs, row).await?;
         files.push(report::build(
             row,
@@ -442,8 +445,11 @@ impl<'a> JobSession<'a> {
         Ok(Some((body, files)))
     }
 
-    async fn follow(mut self, started: SessionRun) -> Result<u8, CommandFailure> {
-        match self.finish(started.job_id, started.from_seq).await? {
+    async fn follow_and_conclude(mut self, started: SessionRun) -> Result<u8, CommandFailure> {
+        match self
+            .follow_until_stopped(started.job_id, started.from_seq)
+            .await?
+        {
             Some(row) => self.conclude(&row, &started.target).await,
             None => Ok(crate::os_signals::KILLED_EXIT),
         }
@@ -451,7 +457,11 @@ impl<'a> JobSession<'a> {
 
     /// Follows a job until it stops, and returns its row. Returns `None` if a signal ended the watch while the job
     /// keeps running.
-    async fn finish(&mut self, job_id: JobId, from_seq: u64) -> Result<Option<JobRow>, CommandFailure> {
+    async fn follow_until_stopped(
+        &mut self,
+        job_id: JobId,
+        from_seq: u64,
+    ) -> Result<Option<JobRow>, CommandFailure> {
         let end = self.watch_with_approvals(job_id, from_seq).await;
         let mut taught = None;
         // Teach and read the lessons before the node is stopped, because its knowledge actor stops with it.
@@ -464,7 +474,8 @@ impl<'a> JobSession<'a> {
             if self.teaches {
                 taught = Some(learning::teach(&self.backend, job_id).await);
             }
-            self.lessons = learning::lessons(&self.backend, job_id, *status == JobStatus::Succeeded).await;
+            self.lessons =
+                learning::fetch_lessons(&self.backend, job_id, *status == JobStatus::Succeeded).await;
         }
         self.backend.stop().await;
         self.view.close();
@@ -481,7 +492,7 @@ impl<'a> JobSession<'a> {
         if let Some(problem) = end.problem {
             return self.backend.close_after(Err(problem)).await;
         }
-        self.row(job_id).await.map(Some)
+        self.job_row(job_id).await.map(Some)
     }
 
     /// Watches a job. Whenever it pauses for approval, asks the person at the terminal, and watches again after an answer.
@@ -495,11 +506,11 @@ impl<'a> JobSession<'a> {
             if self.console.is_json() || !end.as_ref().is_some_and(Approver::is_needed) {
                 return Ok(end);
             }
-            let row = self.row(job_id).await?;
+            let row = self.job_row(job_id).await?;
             self.view.close();
             let asked = self.approver.ask(&self.backend, &row, &self.call).await?;
             // On a daemon, another approver may have answered meanwhile.
-            let is_running = self.row(job_id).await?.status == JobStatus::Running;
+            let is_running = self.job_row(job_id).await?.status == JobStatus::Running;
             match (asked, is_running) {
                 (PromptOutcome::Answered, _) | (PromptOutcome::Deferred, true) => {}
                 (PromptOutcome::Stopped, true) => return Ok(None),
@@ -546,7 +557,7 @@ impl<'a> JobSession<'a> {
             Ok(result) => (result, None),
             Err(failure) => (None, Some(failure)),
         };
-        let mut summary = watching::summary(&*self.backend.jobs, row, &self.call, result).await?;
+        let mut summary = watching::build_summary(&*self.backend.jobs, row, &self.call, result).await?;
         summary.curve = watching::score_history(&*self.backend.jobs, row).await;
         (summary.lessons, summary.lessons_line) = self.lessons.take().unzip();
         if summary.result.is_none() {
@@ -625,7 +636,7 @@ impl<'a> JobSession<'a> {
             return table.write(&self.outputs, target, row.status).await.map(Some);
         }
         let Some((body, files)) = self.result_files(row, target).await? else {
-            let Some(patch) = patch::file(&*self.backend.jobs, row, &spec).await? else {
+            let Some(patch) = patch::build_file(&*self.backend.jobs, row, &spec).await? else {
                 return Ok(None);
             };
             let files = [patch];
@@ -658,7 +669,7 @@ fn serve_metrics(setting: &CommandContext, view: &ProgressView) -> Result<Option
         return Ok(None);
     };
     let vitals = Vitals::new(boot::clock());
-    vitals.opened();
+    vitals.set_running();
     let server = telemetry::serve_health(address, vitals)?;
     view.say(&format!("metrics: http://{}/metrics", server.address()));
     Ok(Some(server))

@@ -13,7 +13,7 @@ use crate::document;
 const FILE: &str = "anthill.toml";
 
 /// Each TOML table of the configuration, with the errors that its settings can prevent.
-static PREVENTED: [(&str, &[&Code]); 2] = [
+static PREVENTABLE_ERRORS: [(&str, &[&Code]); 2] = [
     (
         "models",
         &[
@@ -43,7 +43,9 @@ static PREVENTED: [(&str, &[&Code]); 2] = [
 /// were given no configuration.
 pub(crate) fn add_hint(mut problem: UserError) -> UserError {
     let path = Path::new(FILE);
-    let table = PREVENTED.iter().find(|(_, codes)| codes.contains(&problem.code));
+    let table = PREVENTABLE_ERRORS
+        .iter()
+        .find(|(_, codes)| codes.contains(&problem.code));
     let Some((table, _)) = table.filter(|_| path.is_file()) else {
         return problem;
     };

@@ -112,8 +112,10 @@ impl ProgressView {
         let notes = self.progress.apply(frame);
         let shown = match self.audience {
             Audience::Program | Audience::Pipe if self.output_error.is_some() => Ok(()),
-            Audience::Program => lines::events(frame, console),
-            Audience::Pipe => notes.iter().try_for_each(|note| console.line(lines::line(note))),
+            Audience::Program => lines::print_json_events(frame, console),
+            Audience::Pipe => notes
+                .iter()
+                .try_for_each(|note| console.line(lines::format_note(note))),
             Audience::Terminal => {
                 if let Some(live) = &mut self.live {
                     live.show(&self.progress, &notes);
@@ -172,7 +174,7 @@ impl ProgressView {
     }
 }
 
-pub use lines::events as print_events;
+pub use lines::print_json_events as print_events;
 
 // Former names, for backward compatibility.
 #[doc(hidden)]

@@ -42,7 +42,7 @@ const LINKS_MAX: u32 = 40;
 const READER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The mode of a new file, before the umask.
-const NEW_MODE: u32 = 0o666;
+const NEW_FILE_MODE: u32 = 0o666;
 
 /// The kind of object that a target path resolves to.
 #[derive(Debug)]
@@ -70,10 +70,10 @@ pub enum WriteDestination {
 
 /// Writes `bytes` to `target`, atomically if it is a regular file. `-` means standard output.
 pub async fn write_whole(target: &Path, bytes: &[u8]) -> Result<WriteDestination, CommandFailure> {
-    let told = |error: &io::Error| not_writable(target, error);
+    let told = |error: &io::Error| not_writable_error(target, error);
     match resolve_target(target).map_err(|error| told(&error))? {
         WriteTarget::Stdout => {
-            console::raw(bytes)?;
+            console::write_raw(bytes)?;
             return Ok(WriteDestination::ToOutput);
         }
         WriteTarget::Stderr => io::stderr()
@@ -195,12 +195,12 @@ fn replace(path: &Path, old: Option<&Metadata>, mut content: impl io::Read) -> i
             .custom_flags(OFlags::NONBLOCK.bits().cast_signed())
             .open(path)?;
     } else {
-        builder.permissions(Permissions::from_mode(NEW_MODE));
+        builder.permissions(Permissions::from_mode(NEW_FILE_MODE));
     }
     let mut draft = builder
         .tempfile_in(folder)
-        .map_err(|error| without_name(&error))?;
-    io::copy(&mut content, &mut draft).map_err(|error| without_name(&error))?;
+        .map_err(|error| without_temp_path(&error))?;
+    io::copy(&mut content, &mut draft).map_err(|error| without_temp_path(&error))?;
     if let Some(old) = old {
         copy_permissions(draft.as_file(), old)?;
     }
@@ -210,7 +210,7 @@ fn replace(path: &Path, old: Option<&Metadata>, mut content: impl io::Read) -> i
 }
 
 /// Strips the temporary file's name from an error, because the user does not know that file.
-fn without_name(error: &io::Error) -> io::Error {
+fn without_temp_path(error: &io::Error) -> io::Error {
     let inner = std::error::Error::source(error).and_then(|inner| inner.downcast_ref::<io::Error>());
     let raw = error.raw_os_error().or(inner.and_then(io::Error::raw_os_error));
     raw.map_or_else(|| error.kind().into(), io::Error::from_raw_os_error)
@@ -300,7 +300,7 @@ async fn interruptible(
 ) -> Result<(), CommandFailure> {
     let mut signals = OsSignals::listen()?;
     tokio::select! {
-        written = writing => Ok(written.map_err(|error| not_writable(target, &error))?),
+        written = writing => Ok(written.map_err(|error| not_writable_error(target, &error))?),
         () = signals.next() => {
             let message = format!("interrupted while writing `{}`", target.display());
             Err(UserError::new(&codes::INTERRUPTED, message).into())
@@ -313,13 +313,13 @@ fn regular_file_error(target: &Path, error: &io::Error) -> UserError {
     use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
     let code = match error.kind() {
         StorageFull | QuotaExceeded | FileTooLarge => &codes::DISK_FULL,
-        _ => return not_writable(target, error),
+        _ => return not_writable_error(target, error),
     };
     UserError::new(code, format!("`{}`: {error}", target.display()))
 }
 
 /// Converts an I/O error into a user-facing message.
-fn not_writable(target: &Path, error: &io::Error) -> UserError {
+fn not_writable_error(target: &Path, error: &io::Error) -> UserError {
     let name = target.display();
     let message = match error.kind() {
         io::ErrorKind::IsADirectory => format!("`{name}` is a directory: specify a file"),

@@ -6,14 +6,14 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::ports::calls::CallView;
-use anthill_text::humanize::counted;
+use anthill_text::humanize::count_with_noun;
 use axum::body::Body;
 use axum::http::Method;
 use futures::{StreamExt as _, stream};
 use serde_json::{Value, json};
 
 use crate::api::Api;
-use crate::site::{FormFields, invalid, url};
+use crate::site::{FormFields, invalid_request, url_with_query};
 
 /// Maximum number of jobs in one bulk action.
 pub(crate) const BULK_JOBS_MAX: usize = 1000;
@@ -89,7 +89,7 @@ pub(crate) async fn perform(
             let level = form
                 .get("level")
                 .parse::<u8>()
-                .map_err(|_| invalid("invalid level: expected 0 to 4"))?;
+                .map_err(|_| invalid_request("invalid level: expected 0 to 4"))?;
             (
                 "levels".to_owned(),
                 json!({ "scope": scope, "level": level, "because": because }),
@@ -173,7 +173,7 @@ async fn record_verdict(api: &Api, path: &str, form: &FormFields) -> Result<Stri
         0 => format!("No verdict has changed.{lesson}"),
         tasks => format!(
             "The verdict was recorded for {}.{lesson}{withdrawn}",
-            counted(tasks, "task")
+            count_with_noun(tasks, "task")
         ),
     })
 }
@@ -229,15 +229,15 @@ async fn policy_notice(api: &Api, approved: &Value) -> Option<String> {
 /// Parses a JSON object that a person has typed.
 pub(crate) fn parse_object(text: &str, what: &str) -> Result<Value, UserError> {
     let parsed = serde_json::from_str(text).map(Value::Object);
-    parsed.map_err(|error| invalid(format!("invalid {what}: expected a JSON object ({error})")))
+    parsed.map_err(|error| invalid_request(format!("invalid {what}: expected a JSON object ({error})")))
 }
 
 /// Cancels or resumes exactly the jobs that the confirmation page listed, and reports how many succeeded.
 async fn bulk(api: &Api, verb: &str, jobs: &str) -> Result<String, UserError> {
     let jobs: Result<Vec<JobId>, _> = jobs.split_whitespace().map(str::parse).collect();
     let jobs = jobs.ok().filter(|jobs| (1..=BULK_JOBS_MAX).contains(&jobs.len()));
-    let jobs =
-        jobs.ok_or_else(|| invalid(format!("invalid list of jobs: expected 1 to {BULK_JOBS_MAX} ids")))?;
+    let jobs = jobs
+        .ok_or_else(|| invalid_request(format!("invalid list of jobs: expected 1 to {BULK_JOBS_MAX} ids")))?;
     let total = jobs.len() as u64;
     let changes = stream::iter(jobs)
         .map(|job_id| async move { api.post(&format!("jobs/{job_id}/{verb}"), &json!({})).await });
@@ -249,19 +249,19 @@ async fn bulk(api: &Api, verb: &str, jobs: &str) -> Result<String, UserError> {
     let done = if verb == "cancel" { "Cancelled" } else { "Resumed" };
     let failed = failures.len() as u64;
     match failures.into_iter().next() {
-        None => Ok(format!("{done} {}.", counted(total, "job"))),
+        None => Ok(format!("{done} {}.", count_with_noun(total, "job"))),
         Some(problem) if failed == total => Err(problem),
         Some(problem) => Ok(format!(
             "{done} {} of {}. The first failure: {}",
             total - failed,
-            counted(total, "job"),
+            count_with_noun(total, "job"),
             problem.message
         )),
     }
 }
 
 async fn lift_hold(api: &Api, scope: &str) -> Result<String, UserError> {
-    let request = api.request(Method::DELETE, &url("holds", &[("scope", scope)]));
+    let request = api.request(Method::DELETE, &url_with_query("holds", &[("scope", scope)]));
     api.send(request, Body::empty()).await?;
     Ok("The hold was lifted.".to_owned())
 }

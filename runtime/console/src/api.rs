@@ -10,7 +10,7 @@ use axum::http::request::Builder;
 use axum::http::{Method, Request};
 use serde_json::Value;
 
-use crate::site::{invalid, url};
+use crate::site::{invalid_request, url_with_query};
 
 /// An API client that is bound to one person's credential.
 #[derive(Clone)]
@@ -51,7 +51,7 @@ impl Api {
     pub(crate) async fn send(&self, request: Builder, body: Body) -> Result<Bytes, UserError> {
         let request = request
             .body(body)
-            .map_err(|_| invalid("invalid address: check the link that led here"))?;
+            .map_err(|_| invalid_request("invalid address: check the link that led here"))?;
         let (head, body) = self
             .server
             .send(self.credential.clone(), request)
@@ -75,8 +75,11 @@ impl Api {
     }
 
     pub(crate) async fn bytes(&self, path: &str, query: &[(&str, &str)]) -> Result<Bytes, UserError> {
-        self.send(self.request(Method::GET, &url(path, query)), Body::empty())
-            .await
+        self.send(
+            self.request(Method::GET, &url_with_query(path, query)),
+            Body::empty(),
+        )
+        .await
     }
 
     pub(crate) async fn get<T: Decode>(&self, path: &str, query: &[(&str, &str)]) -> Result<T, UserError> {

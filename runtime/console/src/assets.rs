@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::response::{IntoResponse as _, Response};
 
-use crate::sessions::derive;
+use crate::sessions::derive_from_secret;
 
 /// The name, content type and content of each asset.
 const FILES: [(&str, &str, &str); 3] = [
@@ -23,8 +23,9 @@ const FILES: [(&str, &str, &str); 3] = [
 ];
 
 /// A hash of all files, which is part of their URLs.
-static VERSION: LazyLock<String> =
-    LazyLock::new(|| derive("assets", &FILES.map(|(.., content)| content).concat())[..12].to_owned());
+static VERSION: LazyLock<String> = LazyLock::new(|| {
+    derive_from_secret("assets", &FILES.map(|(.., content)| content).concat())[..12].to_owned()
+});
 
 pub(crate) fn link(name: &str) -> String {
     format!("assets/{}/{name}", *VERSION)

@@ -35,7 +35,7 @@ impl PageContent {
         }
     }
 
-    pub(crate) fn fixed(title: impl Into<String>, content: Markup) -> Self {
+    pub(crate) fn non_live(title: impl Into<String>, content: Markup) -> Self {
         Self {
             is_live: false,
             ..Self::live(title, content)

@@ -48,7 +48,7 @@ pub(crate) fn stream(site: &SiteContext, visit: &Visit) -> Result<Response, User
         loop {
             sleep(pause?).await;
             let started = site.console.clock.mono();
-            let update = update(&site, &page).await;
+            let update = render_update(&site, &page).await;
             let taken = site.console.clock.mono().saturating_sub(started);
             pause =
                 (update["signed_out"] != true).then(|| (taken * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX));
@@ -68,7 +68,7 @@ pub(crate) fn stream(site: &SiteContext, visit: &Visit) -> Result<Response, User
 }
 
 /// Returns the page's content, or the reason why it is out of date, as JSON.
-async fn update(site: &SiteContext, page: &str) -> Value {
+async fn render_update(site: &SiteContext, page: &str) -> Value {
     let rendering = async { pages::render(&Visit::open(site, page).await?).await };
     match rendering.await {
         Ok(view) => json!({ "title": view.title, "html": view.content.0 }),

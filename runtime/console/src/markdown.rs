@@ -12,13 +12,13 @@ const DEPTH_MAX: usize = 24;
 /// Renders a message. JSON, and Markdown that cannot be rendered without loss, are shown as plain text.
 pub(crate) fn render(source: &str) -> Markup {
     let is_prose = source.len() <= TEXT_BYTES_MAX && !source.trim_start().starts_with(['{', '[']);
-    match is_prose.then(|| elements(source)).flatten() {
+    match is_prose.then(|| render_elements(source)).flatten() {
         Some(elements) => html! { div.markdown tabindex="0" { (PreEscaped(elements)) } },
         None => text(source),
     }
 }
 
-fn elements(source: &str) -> Option<String> {
+fn render_elements(source: &str) -> Option<String> {
     let mut events = Parser::new_ext(source, Options::ENABLE_TABLES).into_offset_iter();
     let mut out = String::new();
     let mut open = Vec::new();
@@ -38,7 +38,7 @@ fn elements(source: &str) -> Option<String> {
                 events.find(|(event, at)| *event == Event::End(tag.to_end()) && *at == range);
             }
             Event::Start(tag) => {
-                let name = element(
+                let name = element_name(
                     &tag,
                     source[..range.start].ends_with(|c: char| !c.is_whitespace() && !"*|".contains(c)),
                 )?;
@@ -78,7 +78,7 @@ fn elements(source: &str) -> Option<String> {
 
 /// Returns the HTML element for a tag, or `None` if it is unsupported. That includes emphasis within a word,
 /// which is more likely arithmetic, as in `2*3*4`.
-const fn element(tag: &Tag<'_>, is_in_word: bool) -> Option<&'static str> {
+const fn element_name(tag: &Tag<'_>, is_in_word: bool) -> Option<&'static str> {
     Some(match tag {
         Tag::Paragraph => "p",
         Tag::Heading { .. } => "h4",

@@ -15,25 +15,25 @@ use ring::digest::{SHA256, digest};
 use serde_json::Value;
 
 use crate::api::Api;
-use crate::sessions::{Grant, derive, random, secrets_equal};
-use crate::site::{FormFields, SignInProvider, SiteContext, url};
+use crate::sessions::{Grant, derive_from_secret, random_secret, secrets_equal};
+use crate::site::{FormFields, SignInProvider, SiteContext, url_with_query};
 
 const COOKIE: &str = "flow";
 
 /// The time allowed for signing in at the provider.
 const FLOW_SECONDS: u64 = 900;
 
-fn failed(why: impl std::fmt::Display) -> UserError {
+fn sign_in_error(why: impl std::fmt::Display) -> UserError {
     UserError::new(&codes::CALLER_UNKNOWN, format!("cannot sign in: {why}"))
 }
 
-fn provider<'a>(site: &'a SiteContext, name: &str) -> Result<&'a SignInProvider, UserError> {
+fn find_provider<'a>(site: &'a SiteContext, name: &str) -> Result<&'a SignInProvider, UserError> {
     let found = site
         .settings
         .providers
         .iter()
         .find(|provider| provider.name == name);
-    found.ok_or_else(|| failed("this identity provider is not configured"))
+    found.ok_or_else(|| sign_in_error("this identity provider is not configured"))
 }
 
 fn redirect_uri(site: &SiteContext) -> String {
@@ -42,11 +42,11 @@ fn redirect_uri(site: &SiteContext) -> String {
 
 /// Redirects the browser to a provider.
 pub(crate) async fn start(site: &SiteContext, name: &str, next: &str) -> Result<Response, UserError> {
-    let provider = provider(site, name)?;
-    let secret = random();
+    let provider = find_provider(site, name)?;
+    let secret = random_secret();
     let mut page = sign_in_endpoints(&provider.issuer)
         .await
-        .map_err(failed)?
+        .map_err(sign_in_error)?
         .authorization;
     let scopes = ["openid", "profile", "email"]
         .into_iter()
@@ -56,16 +56,19 @@ pub(crate) async fn start(site: &SiteContext, name: &str, next: &str) -> Result<
         ("client_id", &provider.client_id),
         ("redirect_uri", &redirect_uri(site)),
         ("scope", &scopes.collect::<Vec<_>>().join(" ")),
-        ("state", &derive("state", &secret)),
-        ("nonce", &derive("nonce", &secret)),
+        ("state", &derive_from_secret("state", &secret)),
+        ("nonce", &derive_from_secret("nonce", &secret)),
         (
             "code_challenge",
-            &URL_SAFE_NO_PAD.encode(digest(&SHA256, derive("verifier", &secret).as_bytes())),
+            &URL_SAFE_NO_PAD.encode(digest(
+                &SHA256,
+                derive_from_secret("verifier", &secret).as_bytes(),
+            )),
         ),
         ("code_challenge_method", "S256"),
     ]);
     page.query_pairs_mut().extend_pairs(&provider.parameters);
-    let flow = url("", &[("provider", name), ("secret", &secret), ("next", next)]);
+    let flow = url_with_query("", &[("provider", name), ("secret", &secret), ("next", next)]);
     Ok((
         site.set_cookie(COOKIE, &flow[1..], FLOW_SECONDS),
         Redirect::to(page.as_str()),
@@ -78,21 +81,21 @@ pub(crate) async fn start(site: &SiteContext, name: &str, next: &str) -> Result<
 pub(crate) async fn finish(site: &SiteContext, callback: &FormFields) -> Result<(Grant, String), UserError> {
     let flow = FormFields::parse(site.cookie(COOKIE).unwrap_or_default().as_bytes());
     let secret = flow.get("secret");
-    if secret.is_empty() || !secrets_equal(callback.get("state"), &derive("state", secret)) {
-        return Err(failed(
+    if secret.is_empty() || !secrets_equal(callback.get("state"), &derive_from_secret("state", secret)) {
+        return Err(sign_in_error(
             "the attempt has expired, or was started in another browser",
         ));
     }
     if !callback.get("error").is_empty() {
         let error = oauth_error(callback.get("error"), callback.get("error_description"));
-        return Err(failed(format!("the provider responded with {error}")));
+        return Err(sign_in_error(format!("the provider responded with {error}")));
     }
-    let provider = provider(site, flow.get("provider"))?;
+    let provider = find_provider(site, flow.get("provider"))?;
     if !["", provider.issuer.as_str()].contains(&callback.get("iss")) {
-        return Err(failed("the response is from another issuer"));
+        return Err(sign_in_error("the response is from another issuer"));
     }
     let uri = redirect_uri(site);
-    let verifier = derive("verifier", secret);
+    let verifier = derive_from_secret("verifier", secret);
     let grant = [
         ("grant_type", "authorization_code"),
         ("code", callback.get("code")),
@@ -105,8 +108,8 @@ pub(crate) async fn finish(site: &SiteContext, callback: &FormFields) -> Result<
         .as_deref()
         .and_then(|token| URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok());
     let claims = Value::decode(&claims.unwrap_or_default()).unwrap_or_default();
-    if claims["nonce"] != derive("nonce", secret) {
-        return Err(failed("the ID token belongs to another attempt"));
+    if claims["nonce"] != derive_from_secret("nonce", secret) {
+        return Err(sign_in_error("the ID token belongs to another attempt"));
     }
     Ok((
         accepted_grant(site, provider, tokens).await?,
@@ -116,7 +119,7 @@ pub(crate) async fn finish(site: &SiteContext, callback: &FormFields) -> Result<
 
 /// Exchanges a refresh token for a new grant.
 pub(crate) async fn renew(site: &SiteContext, name: &str, refresh: &str) -> Result<Grant, UserError> {
-    let provider = provider(site, name)?;
+    let provider = find_provider(site, name)?;
     let mut tokens = request_tokens(
         site,
         provider,
@@ -137,22 +140,22 @@ async fn request_tokens(
         let vault = Arc::clone(&site.console.vault);
         let value = tokio::task::spawn_blocking(move || vault.value(&of))
             .await
-            .map_err(failed)?
+            .map_err(sign_in_error)?
             .map_err(|problem| {
                 tracing::warn!(
                     provider = provider.name,
                     problem,
                     "cannot read the console's client secret"
                 );
-                failed("the daemon cannot read `client_secret`; its log has the reason")
+                sign_in_error("the daemon cannot read `client_secret`; its log has the reason")
             })?;
         secret = Some(value);
     }
-    let endpoints = sign_in_endpoints(&provider.issuer).await.map_err(failed)?;
+    let endpoints = sign_in_endpoints(&provider.issuer).await.map_err(sign_in_error)?;
     let tokens = endpoints
-        .tokens(grant, &provider.client_id, secret.as_deref())
+        .request_tokens(grant, &provider.client_id, secret.as_deref())
         .await;
-    tokens.map_err(failed)
+    tokens.map_err(sign_in_error)
 }
 
 /// Returns a grant for the ID token or else the access token, whichever the API accepts.
@@ -180,5 +183,5 @@ async fn accepted_grant(
             Err(problem) => drop(rejection.get_or_insert(problem)),
         }
     }
-    Err(rejection.unwrap_or_else(|| failed("the provider issued no token")))
+    Err(rejection.unwrap_or_else(|| sign_in_error("the provider issued no token")))
 }

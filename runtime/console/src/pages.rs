@@ -38,7 +38,7 @@ pub(crate) async fn render(visit: &Visit) -> Result<PageContent, UserError> {
     match &path[..] {
         [""] => Ok(inbox::page(visit).await),
         ["jobs"] => Ok(jobs::list(visit).await),
-        ["jobs", "new"] => Ok(jobs::form(visit).await),
+        ["jobs", "new"] => Ok(jobs::new_job_form(visit).await),
         ["jobs", verb @ ("cancel" | "resume")] => jobs::confirm(visit, verb).await,
         ["jobs", job_id, rest @ ..] => job::page(visit, job_id, rest).await?.ok_or_else(not_found),
         ["conversations"] if visit.query.get("key").is_empty() => Ok(conversations::list(visit).await),

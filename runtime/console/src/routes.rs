@@ -16,7 +16,9 @@ use maud::html;
 use serde_json::json;
 
 use crate::layout::{self, PageContent};
-use crate::site::{Console, ConsoleSettings, FormFields, SiteContext, base_path, invalid, url};
+use crate::site::{
+    Console, ConsoleSettings, FormFields, SiteContext, base_path, invalid_request, url_with_query,
+};
 use crate::visit::Visit;
 use crate::{actions, assets, live, oidc, pages, sign_in, upload, widgets};
 
@@ -40,7 +42,7 @@ const LONG_TIMEOUT: Duration = Duration::from_mins(10);
 /// Returns the requested page, `Some(None)` to redirect to the home page, or `None` if the request is not for the
 /// console. A proxy may have stripped the base path.
 #[expect(clippy::option_option, reason = "one private use")]
-fn page_of<'a>(settings: &ConsoleSettings, request: &'a Request) -> Option<Option<&'a str>> {
+fn requested_page<'a>(settings: &ConsoleSettings, request: &'a Request) -> Option<Option<&'a str>> {
     let whole = request.uri().path_and_query()?.as_str();
     let is_browser = || {
         request
@@ -64,7 +66,8 @@ impl FrontHandler for Console {
         let path = request.uri().path();
         let is_api = path.starts_with("/v1/") && !path.contains("/console");
         path == "/console/links"
-            || !is_api && (self.settings)().is_some_and(|settings| page_of(&settings, request).is_some())
+            || !is_api
+                && (self.settings)().is_some_and(|settings| requested_page(&settings, request).is_some())
     }
 
     fn respond(self: Arc<Self>, request: Request, api: InProcessApi) -> BoxFuture<'static, Response> {
@@ -74,7 +77,7 @@ impl FrontHandler for Console {
                     "the console is off: set `serve.console = true`, and `serve.listen` to an address";
                 return problem_response(UserError::new(&codes::CONFIG_INVALID, message));
             };
-            let page = page_of(&settings, &request).flatten().map(str::to_owned);
+            let page = requested_page(&settings, &request).flatten().map(str::to_owned);
             let site = SiteContext {
                 console: self,
                 settings,
@@ -140,19 +143,22 @@ async fn respond(site: &SiteContext, page: &str, request: Request) -> Response {
     let shown = widgets::problem(&problem);
     let is_unknown = problem.code == &codes::CALLER_UNKNOWN;
     match (visit, path) {
-        _ if site.is_script() => (
+        _ if site.is_from_script() => (
             status,
             Json(json!({ "problem": shown.0, "signed_out": is_unknown && path != "sign-in" })),
         )
             .into_response(),
         (_, "live") => status.into_response(),
         (_, "sign-in" | "callback") => (status, sign_in::page(site, "", Some(&problem))).into_response(),
-        _ if is_unknown => site.redirect(&url("sign-in", &[("next", if is_post { "" } else { page })]), ""),
+        _ if is_unknown => site.redirect(
+            &url_with_query("sign-in", &[("next", if is_post { "" } else { page })]),
+            "",
+        ),
         (Some(visit), _) => {
             let content = html! { h1 { (widgets::sentence(problem.code.title)) } (shown) a.button href={ "./" (["jobs", "conversations", "knowledge", "tree", "fleet"].into_iter().find(|section| path.starts_with(section)).unwrap_or_default()) } { "Back" } };
             (
                 status,
-                layout::page(site, &visit, &PageContent::fixed("Error", content)),
+                layout::page(site, &visit, &PageContent::non_live("Error", content)),
             )
                 .into_response()
         }
@@ -218,6 +224,6 @@ async fn respond_signed_in(
                 &notice,
             ))
         }
-        _ => Err(invalid("the console accepts only GET and POST")),
+        _ => Err(invalid_request("the console accepts only GET and POST")),
     }
 }

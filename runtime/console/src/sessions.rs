@@ -86,12 +86,12 @@ fn random_bytes<const N: usize>() -> [u8; N] {
 }
 
 /// Returns 256 random bits as text.
-pub(crate) fn random() -> String {
+pub(crate) fn random_secret() -> String {
     URL_SAFE_NO_PAD.encode(random_bytes::<32>())
 }
 
 /// Returns a value that only the holder of a secret can compute.
-pub(crate) fn derive(purpose: &str, secret: &str) -> String {
+pub(crate) fn derive_from_secret(purpose: &str, secret: &str) -> String {
     URL_SAFE_NO_PAD.encode(Digest::of_parts([purpose.as_bytes(), secret.as_bytes()]).as_bytes())
 }
 
@@ -106,7 +106,10 @@ fn expiry_and_row_name(kind: AuthTokenKind, token: &str) -> Option<(u64, String)
     let expiry = u64::from_str_radix(token.split_once('.')?.0, 16).ok()?;
     Some((
         expiry,
-        format!("{expiry:016x}{}", derive(&format!("name {}", kind as u8), token)),
+        format!(
+            "{expiry:016x}{}",
+            derive_from_secret(&format!("name {}", kind as u8), token)
+        ),
     ))
 }
 
@@ -126,7 +129,7 @@ impl Console {
                 self.control.remove(SPACE, row.name, row.version).await?;
             }
         }
-        let token = format!("{:x}.{}", now + kind.lifetime_seconds() * 1000, random());
+        let token = format!("{:x}.{}", now + kind.lifetime_seconds() * 1000, random_secret());
         let name = expiry_and_row_name(kind, &token).unwrap_or_default().1;
         self.update_grant(&StoredGrant {
             grant,

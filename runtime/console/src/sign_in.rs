@@ -11,8 +11,8 @@ use axum::response::{IntoResponse as _, Response};
 use maud::html;
 
 use crate::api::Api;
-use crate::sessions::{AuthTokenKind, Grant, random, secrets_equal};
-use crate::site::{FormFields, SiteContext, url};
+use crate::sessions::{AuthTokenKind, Grant, random_secret, secrets_equal};
+use crate::site::{FormFields, SiteContext, url_with_query};
 use crate::visit::SESSION;
 use crate::{layout, widgets};
 
@@ -26,7 +26,7 @@ pub(crate) fn page(site: &SiteContext, next: &str, problem: Option<&UserError>) 
     let known = site
         .cookie(FORM_COOKIE)
         .filter(|nonce| nonce.bytes().all(|byte| byte.is_ascii_graphic()));
-    let nonce = known.map_or_else(random, str::to_owned);
+    let nonce = known.map_or_else(random_secret, str::to_owned);
     let hidden = html! {
         input type="hidden" name="csrf" value=(nonce);
         input type="hidden" name="next" value=(next);
@@ -44,7 +44,7 @@ pub(crate) fn page(site: &SiteContext, next: &str, problem: Option<&UserError>) 
             button.primary { "Sign in with this link" }
         }
         @for provider in &site.settings.providers {
-            a.button.primary href=(url("sign-in", &[("provider", &provider.name), ("next", next)])) { "Sign in with " (provider.name) }
+            a.button.primary href=(url_with_query("sign-in", &[("provider", &provider.name), ("next", next)])) { "Sign in with " (provider.name) }
         }
         form method="post" action="sign-in" {
             (hidden)

@@ -77,7 +77,7 @@ impl FormFields {
     pub(crate) async fn read(form: Body, bytes_max: Option<usize>) -> Result<Self, UserError> {
         let bytes = body::to_bytes(form, bytes_max.unwrap_or(FORM_BYTES_MAX)).await;
         Ok(Self::parse(&bytes.map_err(|_| {
-            invalid("the form is too large or incomplete: shorten its text and send it again")
+            invalid_request("the form is too large or incomplete: shorten its text and send it again")
         })?))
     }
 
@@ -88,7 +88,7 @@ impl FormFields {
 }
 
 /// Appends the non-empty parameters to a path as its query string.
-pub(crate) fn url(path: &str, parameters: &[(&str, &str)]) -> String {
+pub(crate) fn url_with_query(path: &str, parameters: &[(&str, &str)]) -> String {
     let given: Vec<_> = parameters.iter().filter(|(_, value)| !value.is_empty()).collect();
     match serde_urlencoded::to_string(given).unwrap_or_default() {
         query if query.is_empty() => path.to_owned(),
@@ -96,7 +96,7 @@ pub(crate) fn url(path: &str, parameters: &[(&str, &str)]) -> String {
     }
 }
 
-pub(crate) fn invalid(message: impl std::fmt::Display) -> UserError {
+pub(crate) fn invalid_request(message: impl std::fmt::Display) -> UserError {
     UserError::new(&codes::REQUEST_INVALID, message)
 }
 
@@ -176,7 +176,7 @@ impl SiteContext {
     }
 
     /// Whether the console's script sent the request.
-    pub(crate) fn is_script(&self) -> bool {
+    pub(crate) fn is_from_script(&self) -> bool {
         self.header(&ACCEPT) == "application/json"
     }
 
@@ -187,7 +187,7 @@ impl SiteContext {
             && !path.contains(['%', '\\'])
             && !path.contains("..");
         let location = format!("{}{}", self.root(), if is_plain { page } else { "" });
-        if self.is_script() {
+        if self.is_from_script() {
             return Json(json!({ "location": location, "notice": notice })).into_response();
         }
         Redirect::to(&location).into_response()

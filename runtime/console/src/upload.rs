@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use crate::actions::parse_object;
 use crate::api::parse;
-use crate::site::{FormFields, invalid};
+use crate::site::{FormFields, invalid_request};
 use crate::visit::Visit;
 
 /// Maximum size of the form with its documents.
@@ -45,7 +45,7 @@ pub(crate) async fn submit(visit: &Visit, request: Request) -> Result<String, Us
         .semaphore(visit.me.tenant.as_ref())
         .try_acquire_owned()
         .map_err(|_| UserError::new(&codes::SERVER_BUSY, "too many uploads are in flight"))?;
-    let (form, [files, table]) = read(visit, request).await?;
+    let (form, [files, table]) = read_form(visit, request).await?;
     let api = visit.api.for_tenant(form.get("tenant"));
     let mut spec = job_spec(&form)?;
     let mut inputs = Vec::from_iter(
@@ -65,13 +65,15 @@ pub(crate) async fn submit(visit: &Visit, request: Request) -> Result<String, Us
     }
     if let Some(archive) = pack(table)? {
         if spec.get("bundle").is_none() {
-            return Err(invalid("rows need a bundle: choose the one with their role"));
+            return Err(invalid_request(
+                "rows need a bundle: choose the one with their role",
+            ));
         }
         spec["rows"] = spec["rows"].as_object().cloned().unwrap_or_default().into();
         spec["rows"]["path"] = upload(archive).await?;
     }
     if inputs.is_empty() && spec.get("bundle").is_none() {
-        return Err(invalid(
+        return Err(invalid_request(
             "the built-in brief needs documents: choose some under Documents",
         ));
     }
@@ -89,18 +91,18 @@ pub(crate) async fn submit(visit: &Visit, request: Request) -> Result<String, Us
 type Files = BTreeMap<String, Vec<u8>>;
 
 /// Reads the fields, the documents and the table. The CSRF token must come before the first file.
-async fn read(visit: &Visit, mut request: Request) -> Result<(FormFields, [Files; 2]), UserError> {
+async fn read_form(visit: &Visit, mut request: Request) -> Result<(FormFields, [Files; 2]), UserError> {
     let broken = |error: MultipartError| match error.status() {
-        StatusCode::PAYLOAD_TOO_LARGE => invalid(format!(
+        StatusCode::PAYLOAD_TOO_LARGE => invalid_request(format!(
             "the documents exceed {} MiB: submit them with `anthill run`",
             BYTES_MAX >> 20
         )),
-        _ => invalid("the form is incomplete: send it again"),
+        _ => invalid_request("the form is incomplete: send it again"),
     };
     DefaultBodyLimit::max(BYTES_MAX).apply(&mut request);
     let mut parts = Multipart::from_request(request, &())
         .await
-        .map_err(|_| invalid("expected a form with files"))?;
+        .map_err(|_| invalid_request("expected a form with files"))?;
     let mut form = FormFields::default();
     let mut files = <[Files; 2]>::default();
     while let Some(part) = parts.next_field().await.map_err(broken)? {
@@ -117,7 +119,9 @@ async fn read(visit: &Visit, mut request: Request) -> Result<(FormFields, [Files
                 .insert(name.clone(), part.bytes().await.map_err(broken)?.into())
                 .is_some()
         {
-            return Err(invalid(format!("two documents are named `{name}`: rename one")));
+            return Err(invalid_request(format!(
+                "two documents are named `{name}`: rename one"
+            )));
         }
     }
     visit.check_csrf(form.get("csrf"))?;
@@ -141,7 +145,7 @@ fn pack(mut files: Files) -> Result<Option<Vec<u8>>, UserError> {
     );
     packed
         .map(Some)
-        .map_err(|error| invalid(format!("invalid name of a document: {error}")))
+        .map_err(|error| invalid_request(format!("invalid name of a document: {error}")))
 }
 
 fn job_spec(form: &FormFields) -> Result<Value, UserError> {
@@ -150,13 +154,13 @@ fn job_spec(form: &FormFields) -> Result<Value, UserError> {
         settings => parse_object(settings, "further settings")?,
     };
     if spec.get("inputs").is_some() {
-        return Err(invalid(
+        return Err(invalid_request(
             "invalid further settings: choose `inputs` with the fields for documents and folder",
         ));
     }
     if !form.get("model").is_empty() && serde_json::from_value::<ModelName>(json!(form.get("model"))).is_err()
     {
-        return Err(invalid(
+        return Err(invalid_request(
             "invalid model: expected `PROVIDER/NAME`, such as `openai/gpt-5`",
         ));
     }
@@ -170,7 +174,7 @@ fn job_spec(form: &FormFields) -> Result<Value, UserError> {
         let usd: f64 = form
             .get("usd")
             .parse()
-            .map_err(|_| invalid("invalid budget: expected dollars, such as 0.50"))?;
+            .map_err(|_| invalid_request("invalid budget: expected dollars, such as 0.50"))?;
         let mut budget = spec["budget"].as_object().cloned().unwrap_or_default();
         budget.insert("usd".to_owned(), json!(usd));
         spec["budget"] = budget.into();

@@ -8,8 +8,8 @@ use maud::{Markup, html};
 
 use crate::api::Api;
 use crate::oidc;
-use crate::sessions::{AuthTokenKind, Grant, derive, secrets_equal};
-use crate::site::{FormFields, SiteContext, url};
+use crate::sessions::{AuthTokenKind, Grant, derive_from_secret, secrets_equal};
+use crate::site::{FormFields, SiteContext, url_with_query};
 
 /// The name of the session's cookie.
 pub(crate) const SESSION: &str = "session";
@@ -36,7 +36,7 @@ impl Visit {
             me,
             path: path.to_owned(),
             query,
-            csrf: derive("csrf", token),
+            csrf: derive_from_secret("csrf", token),
         })
     }
 
@@ -58,7 +58,7 @@ impl Visit {
 
     /// Returns a link that preserves the selected tenant.
     pub(crate) fn link(&self, path: &str, parameters: &[(&str, &str)]) -> String {
-        url(path, &[parameters, &[("tenant", &self.api.tenant)]].concat())
+        url_with_query(path, &[parameters, &[("tenant", &self.api.tenant)]].concat())
     }
 
     /// Returns a link to `path` with this page's query parameters, overridden by `changes`.
@@ -69,7 +69,7 @@ impl Visit {
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()));
         let kept = all.filter(|(name, _)| changes.iter().all(|(changed, _)| changed != name));
-        url(
+        url_with_query(
             if path.is_empty() { "./" } else { path },
             &kept.chain(changes.iter().copied()).collect::<Vec<_>>(),
         )

@@ -8,7 +8,7 @@ use anthill_contracts::job::explanation::{JobExplanation, ReasonKind};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::operations::{Hold, TenantRow, WorkScope};
 use anthill_contracts::ports::store::JobScore;
-use anthill_text::humanize::{count, counted};
+use anthill_text::humanize::{count, count_with_noun};
 use maud::{Markup, html};
 
 use crate::visit::Visit;
@@ -49,7 +49,7 @@ pub(crate) fn problem(problem: &UserError) -> Markup {
 }
 
 /// Renders data, or the reason why it could not be loaded.
-pub(crate) fn loaded<T>(data: &Result<T, UserError>, render: impl FnOnce(&T) -> Markup) -> Markup {
+pub(crate) fn render_loaded<T>(data: &Result<T, UserError>, render: impl FnOnce(&T) -> Markup) -> Markup {
     data.as_ref().map_or_else(problem, render)
 }
 
@@ -105,7 +105,7 @@ pub(crate) fn text(text: &str) -> Markup {
     html! {
         // HTML parsers drop the first line break of a `pre`.
         pre tabindex="0" { "\n" (shown) }
-        @if !rest.is_empty() { p.muted { (counted(rest.len() as u64, "more byte")) " not shown." } }
+        @if !rest.is_empty() { p.muted { (count_with_noun(rest.len() as u64, "more byte")) " not shown." } }
     }
 }
 
@@ -133,7 +133,7 @@ pub(crate) fn job_link(job_id: JobId) -> Markup {
 }
 
 /// Whether the home page has a card for this kind of reason.
-pub(crate) const fn is_answerable(kind: ReasonKind) -> bool {
+pub(crate) const fn has_inbox_card(kind: ReasonKind) -> bool {
     matches!(
         kind,
         ReasonKind::Approval | ReasonKind::InDoubt | ReasonKind::Question | ReasonKind::JobBudget
@@ -145,7 +145,7 @@ pub(crate) fn reasons(why: &JobExplanation) -> Markup {
         ul.reasons { @for reason in &why.reasons { li {
             p { (sentence(&reason.text)) @if let Some(since) = reason.since.filter(|_| reason.kind != ReasonKind::Ended) { span.muted { " · since " (time(since)) } } }
             // Omit the remedy, which is a CLI command, if the home page has a card for this reason.
-            @if let Some(remedy) = reason.remedy.as_ref().filter(|_| !is_answerable(reason.kind)) { p.muted { (sentence(remedy)) } }
+            @if let Some(remedy) = reason.remedy.as_ref().filter(|_| !has_inbox_card(reason.kind)) { p.muted { (sentence(remedy)) } }
         } } }
     }
 }

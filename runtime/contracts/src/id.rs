@@ -170,52 +170,52 @@ impl JobId {
 
     /// The marker that follows the timestamp in the job id of a plain call, which is a model endpoint call
     /// outside any task. The stores' indexes and SQL functions also test for it.
-    const CALL: [u8; 4] = *b"call";
+    const CALL_MARKER: [u8; 4] = *b"call";
 
     /// Returns this id, marked as a plain call to the model endpoint.
     #[must_use]
     pub fn of_call(mut self) -> Self {
-        self.0[6..10].copy_from_slice(&Self::CALL);
+        self.0[6..10].copy_from_slice(&Self::CALL_MARKER);
         self
     }
 
     /// Whether the job is a plain call to the model endpoint, which uses no job slot.
     pub fn is_call(self) -> bool {
-        self.0[6..10] == Self::CALL
+        self.0[6..10] == Self::CALL_MARKER
     }
 
     /// The marker in the id of a child job. The SQL function that counts job slots tests for it too.
-    const CHILD: [u8; 4] = *b"chld";
+    const CHILD_MARKER: [u8; 4] = *b"chld";
 
     /// Returns the id of the child job for a task that has started over `times` times. It sorts before the id of any
     /// submitted job.
     pub fn child(task_id: TaskId, times: u32) -> Self {
         let mut bytes = derive("child", StepId::derive(task_id, times).as_bytes(), &[]);
         bytes[..2].fill(0);
-        bytes[6..10].copy_from_slice(&Self::CHILD);
+        bytes[6..10].copy_from_slice(&Self::CHILD_MARKER);
         Self(bytes)
     }
 
     /// Whether this is a child job, which runs another job's task and uses no job slot.
     pub fn is_child(self) -> bool {
-        self.0[..2] == [0; 2] && self.0[6..10] == Self::CHILD
+        self.0[..2] == [0; 2] && self.0[6..10] == Self::CHILD_MARKER
     }
 
     /// The marker that follows the timestamp in a shadow's id. A random id matches it with probability 2^-48.
-    const SHADOW: [u8; 6] = *b"shadow";
+    const SHADOW_MARKER: [u8; 6] = *b"shadow";
 
     /// Returns the id of the job that shadows this one.
     #[must_use]
     pub fn shadow(self) -> Self {
         let mut bytes = derive("shadow", &self.0, &[]);
         bytes[..6].copy_from_slice(&self.0[..6]);
-        bytes[6..12].copy_from_slice(&Self::SHADOW);
+        bytes[6..12].copy_from_slice(&Self::SHADOW_MARKER);
         Self(bytes)
     }
 
     /// Whether the job shadows another one.
     pub fn is_shadow(self) -> bool {
-        self.0[6..12] == Self::SHADOW
+        self.0[6..12] == Self::SHADOW_MARKER
     }
 
     /// Returns the placeholder job id for an external agent's run. Its timestamp is 0, so no real job has it.
@@ -289,20 +289,20 @@ impl SignalId {
 
     /// The prefix of ids that `measure` returns. A signal's id is a hash, and has this prefix with
     /// probability 2^-48.
-    const MEASURE: [u8; 6] = *b"\0meas\0";
+    const MEASURE_PREFIX: [u8; 6] = *b"\0meas\0";
 
     /// Returns the id under which the quantity `what`, such as token usage, is recorded for runs with this
     /// signal. Its prefix distinguishes it from a signal's id.
     #[must_use]
     pub fn measure(self, what: &str) -> Self {
         let mut bytes = derive("measure", &self.0, &[what.as_bytes()]);
-        bytes[..Self::MEASURE.len()].copy_from_slice(&Self::MEASURE);
+        bytes[..Self::MEASURE_PREFIX.len()].copy_from_slice(&Self::MEASURE_PREFIX);
         Self(bytes)
     }
 
     /// Whether this id was created by `measure`, as opposed to identifying a signal.
     pub fn is_measure(self) -> bool {
-        self.0.starts_with(&Self::MEASURE)
+        self.0.starts_with(&Self::MEASURE_PREFIX)
     }
 }
 

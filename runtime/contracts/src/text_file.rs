@@ -28,7 +28,7 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, NotText> {
 }
 
 /// Strips a leading byte order mark, which text passed as `$(cat FILE)` may still have.
-pub fn without_mark(text: &str) -> &str {
+pub fn strip_bom(text: &str) -> &str {
     text.strip_prefix('\u{feff}').unwrap_or(text)
 }
 
@@ -43,6 +43,10 @@ fn decode_utf16(bytes: &[u8], unit: impl Fn([u8; 2]) -> u16) -> Result<String, N
         .collect::<Option<String>>()
         .ok_or(NotText::Utf16)
 }
+
+// Former names, for backward compatibility.
+#[doc(hidden)]
+pub use self::strip_bom as without_mark;
 
 #[cfg(test)]
 mod tests;

@@ -22,7 +22,7 @@ use anthill_contracts::ports::tool::ToolFunctions;
 use anthill_documents::{FolderSources, SourceLimits};
 use anthill_formats::ChildExtractor;
 use anthill_knowledge::{ArchiveClient, node_number};
-use anthill_mcp::client::OpenControl;
+use anthill_mcp::client::OpenControlStore;
 use anthill_models::{Embeddings, KeyResolver, Registry};
 use anthill_postgres::control::PgControl;
 use anthill_postgres::{Database, DatabaseUrl, ServerState};
@@ -84,7 +84,7 @@ pub fn check_formats(config: &Config) -> Result<(), UserError> {
 }
 
 /// Verifies the hash chains of the operators' audit log; `None` if the data directory has no such log.
-pub fn verify_trail(config: &Config) -> Result<Option<AuditLogReport>, UserError> {
+pub fn verify_audit_log(config: &Config) -> Result<Option<AuditLogReport>, UserError> {
     Ok(anthill_store::verify_audit_log(&config.data.dir)?)
 }
 
@@ -121,7 +121,7 @@ pub fn open_read_only(config: &Config) -> Result<Arc<dyn Store>, UserError> {
 
 /// Whether a process owns the data directory, that is, has locked its `lock` file. The check takes a shared lock and
 /// releases it immediately.
-pub fn is_held(data_dir: &Path) -> bool {
+pub fn is_locked(data_dir: &Path) -> bool {
     let lock = File::open(data_dir.join("lock"));
     lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
@@ -131,7 +131,7 @@ const SOCKET: &str = "anthill.sock";
 
 /// Returns the path of the daemon's socket in `data_dir`, which must exist. Symbolic links are resolved, so that the
 /// daemon and its clients agree on the path however the directory was specified.
-pub fn socket_of(data_dir: &Path) -> io::Result<PathBuf> {
+pub fn socket_path(data_dir: &Path) -> io::Result<PathBuf> {
     Ok(data_dir.canonicalize()?.join(SOCKET))
 }
 
@@ -194,20 +194,20 @@ pub struct NodeDependencies {
 }
 
 /// Starts a node on stores that the caller has opened. [`NodeBuilder`](crate::builder::NodeBuilder) also applies holds and budgets.
-pub async fn node(
+pub async fn start_node(
     config: &Config,
     context: NodeDependencies,
     (policy, node_id): (Arc<dyn Policy>, NodeId),
     open_sources: Option<OpenSources>,
 ) -> Result<Node, UserError> {
-    let arguments = arguments(
+    let arguments = build_node_arguments(
         config,
         context,
         policy,
         ToolFunctions::new(),
         lazy_control(config),
     );
-    start(NodeArguments {
+    start_with_arguments(NodeArguments {
         node_id,
         open_sources: open_sources.unwrap_or(arguments.open_sources),
         ..arguments
@@ -215,7 +215,7 @@ pub async fn node(
     .await
 }
 
-pub(crate) async fn start(arguments: NodeArguments) -> Result<Node, UserError> {
+pub(crate) async fn start_with_arguments(arguments: NodeArguments) -> Result<Node, UserError> {
     let knowledge = Arc::clone(&arguments.knowledge);
     let started = Node::start(arguments).await;
     if started.is_err() {
@@ -233,7 +233,7 @@ pub async fn check_knowledge(store: &dyn KnowledgeStore) -> Result<(), UserError
 
 /// Builds the arguments for starting a node with the configured policy.
 pub fn node_arguments(config: &Config, context: NodeDependencies) -> Result<NodeArguments, UserError> {
-    Ok(arguments(
+    Ok(build_node_arguments(
         config,
         context,
         policy(config)?,
@@ -242,12 +242,12 @@ pub fn node_arguments(config: &Config, context: NodeDependencies) -> Result<Node
     ))
 }
 
-pub(crate) fn arguments(
+pub(crate) fn build_node_arguments(
     config: &Config,
     context: NodeDependencies,
     policy: Arc<dyn Policy>,
     functions: ToolFunctions,
-    control: OpenControl,
+    control: OpenControlStore,
 ) -> NodeArguments {
     let NodeDependencies {
         store,
@@ -260,7 +260,7 @@ pub(crate) fn arguments(
         gate,
     } = context;
     let mcp = mcp_client(Arc::clone(&bundles.programs), config, control).with_store(Arc::clone(&store));
-    let host = Arc::new(crate::bundles::host(&config.data.dir).with_network(config.network.rules()));
+    let host = Arc::new(crate::bundles::program_host(&config.data.dir).with_network(config.network.rules()));
     let own_tools = BundleToolPorts {
         programs: Arc::clone(&bundles.programs),
         vault: Arc::<ProgramHost>::clone(&host),
@@ -298,7 +298,7 @@ pub(crate) fn arguments(
 }
 
 /// Returns a function that opens the control store of the cluster or data directory on first use.
-pub fn lazy_control(config: &Config) -> OpenControl {
+pub fn lazy_control(config: &Config) -> OpenControlStore {
     let dir = config.data.dir.clone();
     let open = move || -> Result<Arc<dyn ControlStore>, UserError> {
         if let Some(url) = &config::ClusterConfig::store_of(None)? {
@@ -328,10 +328,14 @@ pub fn lazy_control(config: &Config) -> OpenControl {
 }
 
 /// Builds an MCP client that starts its servers through `programs`.
-pub fn mcp_client(programs: Arc<dyn Programs>, config: &Config, control: OpenControl) -> mcp::client::Client {
-    mcp::client::Client::new(mcp::client::Ports {
+pub fn mcp_client(
+    programs: Arc<dyn Programs>,
+    config: &Config,
+    control: OpenControlStore,
+) -> mcp::client::Client {
+    mcp::client::Client::new(mcp::client::ClientDependencies {
         programs,
-        vault: Arc::new(crate::bundles::host(&config.data.dir)),
+        vault: Arc::new(crate::bundles::program_host(&config.data.dir)),
         http: http_client,
         network: config.network.rules(),
         control,
@@ -344,7 +348,7 @@ pub fn mcp_client(programs: Arc<dyn Programs>, config: &Config, control: OpenCon
 pub fn open_sources(spec: &JobSpec, data_dir: &Path) -> Result<SourcesRef, SourceError> {
     let mut inputs = spec.inputs.clone();
     for input in &mut inputs {
-        if let Some(path) = UploadFolder::relocated(data_dir, &spec.tenant, &input.path) {
+        if let Some(path) = UploadFolder::find_relocated(data_dir, &spec.tenant, &input.path) {
             input.path = path;
         }
     }
@@ -356,10 +360,10 @@ pub fn open_sources(spec: &JobSpec, data_dir: &Path) -> Result<SourcesRef, Sourc
     // Mark the uploads as in use before the job is known to be running: a garbage collection in progress may already
     // have listed the open jobs.
     UploadFolder::mark_used(data_dir, inputs.iter().map(|input| input.path.as_path()));
-    let sources = open_inputs(&inputs, SourceLimits::of(&spec.work), data_dir)?;
+    let sources = open_inputs(&inputs, SourceLimits::from_spec(&spec.work), data_dir)?;
     Ok(Arc::new(match spec.workspace {
-        Some(_) => sources.without(own).obeying_ignore_files(),
-        None => sources.without(own),
+        Some(_) => sources.without_generated(own).with_ignore_files(),
+        None => sources.without_generated(own),
     }))
 }
 
@@ -384,3 +388,9 @@ pub(crate) fn extractor() -> Arc<dyn Extractor> {
 pub fn new_node_id(clock: &dyn Clock) -> NodeId {
     NodeId::new(clock.now().0, random())
 }
+
+// Former names, for backward compatibility.
+#[doc(hidden)]
+pub use self::{
+    is_locked as is_held, socket_path as socket_of, start_node as node, verify_audit_log as verify_trail,
+};

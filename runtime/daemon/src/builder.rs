@@ -105,7 +105,7 @@ impl<'a> NodeBuilder<'a> {
         self.start_with(|arguments| arguments).await
     }
 
-    /// Like [`start`](Self::start), but lets `wrap` replace the node's ports, for example to record calls or inject
+    /// Like [`start_with_arguments`](Self::start), but lets `wrap` replace the node's ports, for example to record calls or inject
     /// faults.
     pub async fn start_with(
         self,
@@ -119,7 +119,7 @@ impl<'a> NodeBuilder<'a> {
         let clock = parts.clock;
         // Must run before any database is migrated.
         boot::check_formats(&config)?;
-        anthill_signals::facts::redact::add_mask_patterns(config.knowledge.masks()?);
+        anthill_signals::facts::redact::add_mask_patterns(config.knowledge.compile_masks()?);
         let (holds, restored_at) = stored_holds(real, is_daemon).await?;
         let models = boot::models(real, Arc::clone(&clock))?;
         let embeddings = boot::embeddings(real, Arc::clone(&clock))?;
@@ -154,7 +154,7 @@ impl<'a> NodeBuilder<'a> {
         let booked = embeddings
             .as_ref()
             .map(|client| MeteredEmbedder::start(client, &models, shares.as_ref(), &stores.prompt, &clock));
-        let programs = Arc::new(bundles::host(&config.data.dir).with_network(config.network.rules()));
+        let programs = Arc::new(bundles::program_host(&config.data.dir).with_network(config.network.rules()));
         let dependencies = NodeDependencies {
             store: Arc::clone(&stores.patient) as _,
             knowledge: Arc::clone(&stores.knowledge) as _,
@@ -172,12 +172,13 @@ impl<'a> NodeBuilder<'a> {
         };
         let logins = mcp_token_store(real, of_cluster);
 
-        let mut arguments = boot::arguments(&config, dependencies, parts.policy, self.functions, logins);
+        let mut arguments =
+            boot::build_node_arguments(&config, dependencies, parts.policy, self.functions, logins);
         arguments.node_id = parts.node_id;
         if let Some(cluster) = parts.stores {
             arguments.open_sources = cluster.open_sources;
         }
-        let node = boot::start(wrap(arguments)).await?;
+        let node = boot::start_with_arguments(wrap(arguments)).await?;
         node.offer_turn_writes(writes::loader(boot::lazy_control(real), Arc::clone(&clock)));
         Ok(LocalNode {
             node,
@@ -209,7 +210,7 @@ async fn load_controls(
 }
 
 /// Returns a function that opens the store of MCP server tokens. A trial uses the tokens of the real data directory.
-fn mcp_token_store(config: &Config, cluster: Option<&SharedStores>) -> boot::mcp::client::OpenControl {
+fn mcp_token_store(config: &Config, cluster: Option<&SharedStores>) -> boot::mcp::client::OpenControlStore {
     match cluster.map(|shared| Arc::clone(&shared.control)) {
         Some(control) => Arc::new(move || Ok(Arc::clone(&control))),
         None => boot::lazy_control(config),

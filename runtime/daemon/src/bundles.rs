@@ -20,7 +20,7 @@ use anthill_contracts::job::bundle::{Bundle, BundleRef};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::identity::Caller;
-use anthill_contracts::ports::native::Natives;
+use anthill_contracts::ports::native::NativeRegistry;
 use anthill_contracts::ports::program::ProgramFiles;
 use anthill_contracts::ports::tool::{BundleTool, ToolSpec, Toolbox as _};
 use anthill_contracts::{stored, text_file};
@@ -105,15 +105,15 @@ pub fn ports(data_dir: &Path) -> BundlePorts {
             Ok((Bundle::clone(roles.bundle()), ProgramFiles::clone(roles.files())))
         }),
         natives: natives(),
-        programs: Arc::new(host(data_dir)),
+        programs: Arc::new(program_host(data_dir)),
     }
 }
 
 /// Returns a program host that unpacks bundle files into `data_dir`.
-pub fn host(data_dir: &Path) -> ProgramHost {
+pub fn program_host(data_dir: &Path) -> ProgramHost {
     // Programs run in a different working directory, so the path must be absolute.
     let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
-    ProgramHost::new(data_dir.join(PROGRAMS_DIR), environment().clone()).hiding(data_dir)
+    ProgramHost::new(data_dir.join(PROGRAMS_DIR), environment().clone()).with_hidden_dir(data_dir)
 }
 
 /// Returns the directory of MCP server packages. It is outside the data directory, which programs cannot read.
@@ -173,16 +173,16 @@ fn environment() -> &'static BTreeMap<String, OsString> {
 }
 
 /// Native role components registered by an application that embeds this crate.
-static REGISTERED_NATIVES: OnceLock<Natives> = OnceLock::new();
+static REGISTERED_NATIVES: OnceLock<NativeRegistry> = OnceLock::new();
 
 /// Registers additional native role components. Call this once, before anything else; later calls are ignored.
-pub fn register(natives: Natives) {
+pub fn register_natives(natives: NativeRegistry) {
     // A second registration would not apply to bundles that are already loaded.
     let _ = REGISTERED_NATIVES.set(natives);
 }
 
 /// Returns the built-in and the registered native role components.
-pub fn natives() -> Natives {
+pub fn natives() -> NativeRegistry {
     match REGISTERED_NATIVES.get() {
         Some(registered) => built_in_natives().with(registered),
         None => built_in_natives(),
@@ -190,7 +190,7 @@ pub fn natives() -> Natives {
 }
 
 /// Returns the built-in native role components. They can access a job's documents, but nothing else on the machine.
-fn built_in_natives() -> Natives {
+fn built_in_natives() -> NativeRegistry {
     anthill_brief::natives()
         .role(JOIN, Join)
         .check(QUOTES, QuotesCheck)
@@ -208,9 +208,9 @@ pub fn default_bundle() -> &'static Arc<Roles> {
 }
 
 /// Returns the roles for a job that has not been submitted yet.
-pub fn of_job(spec: &JobSpec) -> Result<Arc<Roles>, UserError> {
+pub fn roles_for_job(spec: &JobSpec) -> Result<Arc<Roles>, UserError> {
     match &spec.bundle {
-        Some(BundleRef::Folder(path)) => borrowed(path).cloned().map_or_else(|| open(path), Ok),
+        Some(BundleRef::Folder(path)) => daemon_bundle(path).cloned().map_or_else(|| open(path), Ok),
         Some(BundleRef::Kept { .. }) | None => Ok(Arc::clone(default_bundle())),
     }
 }
@@ -242,7 +242,7 @@ pub(crate) fn built_in_path(name: &str) -> Option<PathBuf> {
 static DAEMON_BUNDLE: OnceLock<(PathBuf, Arc<Roles>)> = OnceLock::new();
 
 /// Registers a daemon's bundle under `name`, so that a command can validate a job and write its result.
-pub fn borrow(name: PathBuf, bundle: Bundle) -> Result<(), UserError> {
+pub fn register_daemon_bundle(name: PathBuf, bundle: Bundle) -> Result<(), UserError> {
     let roles =
         Roles::new(Arc::new(bundle)).map_err(|error| UserError::new(&codes::BUNDLE_INVALID, error))?;
     DAEMON_BUNDLE.get_or_init(|| (name, Arc::new(roles.with_node_tools(node_tools()))));
@@ -250,7 +250,7 @@ pub fn borrow(name: PathBuf, bundle: Bundle) -> Result<(), UserError> {
 }
 
 /// Returns the daemon's bundle that was registered under `name`.
-pub fn borrowed(name: &Path) -> Option<&'static Arc<Roles>> {
+pub fn daemon_bundle(name: &Path) -> Option<&'static Arc<Roles>> {
     DAEMON_BUNDLE
         .get()
         .filter(|(known, _)| known == name)
@@ -327,7 +327,7 @@ pub(crate) fn open_with_tools(
     let reading = check_directory_bundle(
         path,
         &files,
-        folder::read_with_tools(&files, &known_names(), tools),
+        folder::read_with_tools(&files, &runtime_catalog(), tools),
     );
     ensure_valid(&format!("the bundle `{}`", path.display()), &reading.flaws)?;
     Ok((reading.bundle, reading.files))
@@ -388,7 +388,7 @@ pub fn read_servers(path: &Path) -> Result<(ParsedBundle, McpLockFile), UserErro
         .entry(LOCK.to_owned())
         .or_insert_with(|| br#"{"servers": {}}"#.into());
     let lock = text_file::decode(lock.clone()).unwrap_or_default();
-    let mut reading = folder::read(&files, &known_names());
+    let mut reading = folder::read(&files, &runtime_catalog());
     for list in [&mut reading.flaws, &mut reading.warnings] {
         list.retain(|error| [SERVERS, LOCK].contains(&error.file.as_str()));
     }
@@ -432,7 +432,7 @@ pub fn plan_warnings(path: &Path, bundle: &Bundle) -> Vec<BundleDiagnostic> {
 }
 
 fn read_folder(path: &Path, files: &Files) -> ParsedBundle {
-    check_directory_bundle(path, files, folder::read(files, &known_names()))
+    check_directory_bundle(path, files, folder::read(files, &runtime_catalog()))
 }
 
 /// Checks the plans of a directory's bundle, and names it after the directory if it has no manifest.
@@ -473,7 +473,7 @@ pub(crate) fn node_tools() -> &'static [ToolSpec] {
 }
 
 /// Returns the native components, tools and programs that a bundle may refer to.
-fn known_names() -> RuntimeCatalog {
+fn runtime_catalog() -> RuntimeCatalog {
     RuntimeCatalog {
         natives: natives().names(),
         tools: node_tools().iter().map(|tool| tool.name.clone()).collect(),
@@ -484,7 +484,7 @@ fn known_names() -> RuntimeCatalog {
 
 /// Whether a program is installed on this machine.
 pub(crate) fn has_program(name: &str) -> bool {
-    ProgramHost::has(name, environment().get("PATH"))
+    ProgramHost::program_exists(name, environment().get("PATH"))
 }
 
 /// Returns the problems that prevent the bundle's roles from executing its plans.
@@ -524,7 +524,10 @@ pub(crate) fn decode_bundle(body: &Blob) -> Result<Bundle, UserError> {
 
 // Former names, for backward compatibility.
 #[doc(hidden)]
-pub use self::default_bundle as own;
+pub use self::{
+    daemon_bundle as borrowed, default_bundle as own, program_host as host, register_daemon_bundle as borrow,
+    register_natives as register, roles_for_job as of_job,
+};
 
 #[cfg(test)]
 mod tests;

@@ -141,14 +141,14 @@ impl DaemonCertificate {
 /// Returns a warning if a certificate has expired or is about to.
 fn expiry_warning(ends: Timestamp, now: Timestamp) -> Option<String> {
     let left = ends.0.saturating_sub(now.0);
-    let when = display::moment(ends);
+    let when = display::timestamp(ends);
     let remedy = codes::CERTIFICATE_ENDED.remedy;
     if left == 0 {
         return Some(format!("the TLS certificate expired at {when}: {remedy}"));
     }
     let days = left / DAY_MS;
     (days < WARNING_DAYS).then(|| {
-        let days = display::counted(days, "day");
+        let days = display::count_with_noun(days, "day");
         format!("the TLS certificate expires in {days}, at {when}: {remedy}")
     })
 }
@@ -162,7 +162,7 @@ fn load_certificate(files: &TlsConfig, now: Timestamp) -> Result<Certificate, Us
         invalid(&format!("{files}: {error}"))
     })?;
     if read.expires_at() <= now {
-        let when = display::moment(read.expires_at());
+        let when = display::timestamp(read.expires_at());
         let message = format!("the certificate in `{}` expired at {when}", certificate.display());
         return Err(UserError::new(&codes::CERTIFICATE_ENDED, message));
     }

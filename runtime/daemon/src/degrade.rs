@@ -19,7 +19,7 @@ use crate::gate_config::GateComponents;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Adjusts the tenants' degradation levels for as long as the node runs.
-pub(crate) async fn regulate(serve: LiveConfig, components: Arc<GateComponents>, clock: Arc<dyn Clock>) {
+pub(crate) async fn adjust_levels(serve: LiveConfig, components: Arc<GateComponents>, clock: Arc<dyn Clock>) {
     let mut rounds = time::interval(SAMPLE_INTERVAL);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut regulators = Regulators::default();

@@ -6,11 +6,11 @@ use anthill_contracts::job::budget::{Amount, Usd};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::model::Billing;
 
-pub use anthill_text::humanize::{count, counted, time};
-pub use anthill_text::line::shortened;
+pub use anthill_text::humanize::{count, count_with_noun, duration};
+pub use anthill_text::line::shorten;
 
 /// Joins alternatives as `a or b`.
-pub fn either(names: &[impl ToString]) -> String {
+pub fn join_with_or(names: &[impl ToString]) -> String {
     let names: Vec<String> = names.iter().map(ToString::to_string).collect();
     names.join(" or ")
 }
@@ -23,7 +23,7 @@ pub fn bytes(number: u64) -> String {
         .find(|(size, _)| number >= *size && number.is_multiple_of(*size));
     match fitting {
         Some((size, unit)) => format!("{} {unit}", count(number / size)),
-        None => counted(number, "byte"),
+        None => count_with_noun(number, "byte"),
     }
 }
 
@@ -47,7 +47,7 @@ pub fn amount(amount: &Amount) -> String {
         (amount.agents, "agent"),
     ] {
         if number > 0 {
-            parts.push(counted(number, noun));
+            parts.push(count_with_noun(number, noun));
         }
     }
     parts.join(", ")
@@ -82,7 +82,7 @@ pub fn billing(spent: &Amount, billing: &Billing) -> Vec<(&'static str, String)>
 }
 
 /// Formats a timestamp to the second.
-pub fn moment(at: Timestamp) -> String {
+pub fn timestamp(at: Timestamp) -> String {
     let text = at.to_string();
     text.get(..19).unwrap_or(&text).replace('T', " ")
 }

@@ -122,7 +122,7 @@ impl GateComponents {
         journals: Arc<dyn Store>,
     ) -> Result<(), StoreError> {
         if cluster.is_shared() {
-            self.budgets.share(SharedStore {
+            self.budgets.share_with_cluster(SharedStore {
                 node_id: cluster.node_id(),
                 control,
                 coordinator: Arc::clone(cluster.coordinator()),

@@ -27,15 +27,15 @@ pub fn excluded_paths(data_dir: &Path, inputs: &[InputSpec]) -> Result<Generated
     let mut own = GeneratedPaths::default();
     let data_dir = resolve_links(data_dir);
     own.add_folder(resolve_links(&results::output_root()));
-    own.add_received(UploadFolder::root_in(&data_dir));
-    let folders = record::read(&data_dir).map_err(|error| unreadable(&data_dir, &error))?;
+    own.add_upload_dir(UploadFolder::root_in(&data_dir));
+    let folders = record::read(&data_dir).map_err(|error| unreadable_record_error(&data_dir, &error))?;
     let inputs: Vec<PathBuf> = inputs.iter().map(|input| resolve_links(&input.path)).collect();
     for folder in folders {
         // A folder that is excluded entirely need not be scanned, unless an input is inside it.
         let is_input = inputs.iter().any(|input| input.starts_with(&folder.path));
         let is_below = inputs.iter().any(|input| folder.path.starts_with(input));
         if is_input || (is_below && !folder.is_whole) {
-            for path in written(&folder) {
+            for path in unchanged_files(&folder) {
                 own.add_file(resolve_links(&path));
                 own.add_file(path);
             }
@@ -44,13 +44,13 @@ pub fn excluded_paths(data_dir: &Path, inputs: &[InputSpec]) -> Result<Generated
             own.add_folder(folder.path);
         }
     }
-    own.add_data(data_dir);
+    own.add_data_dir(data_dir);
     Ok(own)
 }
 
 /// Returns the configuration file that a job was last run with, relative to the current directory if possible. Returns
 /// `None` if there was none or it no longer exists.
-pub fn config_of(job_id: JobId, data_dir: &Path) -> Option<PathBuf> {
+pub fn job_config_path(job_id: JobId, data_dir: &Path) -> Option<PathBuf> {
     let folders = record::read(&resolve_links(data_dir)).ok()?;
     let mut configs = folders.iter().flat_map(|folder| &folder.configs);
     let (_, config) = configs.find(|(job, _)| *job == job_id)?;
@@ -61,10 +61,10 @@ pub fn config_of(job_id: JobId, data_dir: &Path) -> Option<PathBuf> {
 /// input specs, such as the upload to a remote daemon.
 pub fn exclude_from_inputs(data_dir: &Path, mut inputs: Vec<InputSpec>) -> Result<Vec<InputSpec>, UserError> {
     let data_dir = resolve_links(data_dir);
-    let folders = record::read(&data_dir).map_err(|error| unreadable(&data_dir, &error))?;
+    let folders = record::read(&data_dir).map_err(|error| unreadable_record_error(&data_dir, &error))?;
     let mut own = vec![resolve_links(&results::output_root())];
     for folder in folders {
-        own.extend(written(&folder));
+        own.extend(unchanged_files(&folder));
         if folder.is_whole {
             own.push(folder.path);
         }
@@ -95,12 +95,12 @@ fn literal_glob(path: &Path) -> String {
 }
 
 /// Returns the generated files in `folder` that are unchanged since they were written.
-pub fn written(folder: &OutputFolderRecord) -> impl Iterator<Item = PathBuf> {
+pub fn unchanged_files(folder: &OutputFolderRecord) -> impl Iterator<Item = PathBuf> {
     let older = results::LEGACY_NAMES.iter().copied().map(str::to_owned);
     let names: BTreeSet<String> = folder.names.iter().cloned().chain(older).collect();
     let paths = names.into_iter().map(|name| folder.path.join(name));
     let results = paths.filter(|path| {
-        let content = record::content(path).ok().flatten();
+        let content = record::content_digest(path).ok().flatten();
         content.is_some_and(|content| folder.contents.iter().any(|known| known.0 == content))
     });
     results.chain(exported_texts(&folder.path))
@@ -117,7 +117,9 @@ fn exported_texts(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
         let name = path.to_string_lossy();
         let hash = name.strip_suffix(".txt").and_then(|stem| stem.rsplit_once('.'));
         let has_hash = hash.is_some_and(|(_, hash)| hash.bytes().all(|digit| digit.is_ascii_hexdigit()));
-        let content = has_hash.then(|| record::content(path).ok().flatten()).flatten();
+        let content = has_hash
+            .then(|| record::content_digest(path).ok().flatten())
+            .flatten();
         content.is_some_and(|content| name.ends_with(&extracted_text::file_suffix(content)))
     })
 }
@@ -144,7 +146,7 @@ pub fn relative_to_current_dir(path: &Path) -> PathBuf {
 }
 
 /// Returns the error for an unreadable record of output folders.
-pub fn unreadable(data_dir: &Path, error: &io::Error) -> UserError {
+pub fn unreadable_record_error(data_dir: &Path, error: &io::Error) -> UserError {
     let message = format!("cannot read the data directory `{}`: {error}", data_dir.display());
     UserError::new(&codes::DATA_NOT_WRITABLE, message)
 }

@@ -9,7 +9,7 @@
 
 use anthill_brief::extract::STRATEGIES;
 use anthill_contracts::knowledge::signal::{Polarity, SignalBody, Trigger};
-use anthill_knowledge::Builtin;
+use anthill_knowledge::BuiltinSignal;
 use anthill_signals::base::{SHIPPED_RUNS_MAX, ShippedMeasurement};
 use serde::Deserialize;
 
@@ -36,13 +36,13 @@ struct StrategyMeasurement {
 }
 
 /// Returns the built-in signals. If `measured` is set, they include the shipped measurements.
-pub fn builtins(measured: bool) -> Vec<Builtin> {
+pub fn builtins(measured: bool) -> Vec<BuiltinSignal> {
     let table: Vec<StrategyMeasurement> = if measured {
         serde_json::from_str(EVIDENCE).expect("a test reads the file that the program is built with")
     } else {
         Vec::new()
     };
-    let strategies = STRATEGIES.iter().map(|args| Builtin {
+    let strategies = STRATEGIES.iter().map(|args| BuiltinSignal {
         measured: gains(&table, args),
         scope: scope("read"),
         polarity: Polarity::Do,

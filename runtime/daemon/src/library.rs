@@ -162,7 +162,7 @@ impl Builder {
             tools.insert(tool.name, tool.definition);
         }
         let names: Vec<String> = agents.keys().cloned().collect();
-        let open = bundles::opener(&names, &self.teams, tools, &self.worker)?;
+        let open = bundles::bundle_opener(&names, &self.teams, tools, &self.worker)?;
         let starting = NodeBuilder::new(&config)
             .with_rust_extensions(agents, functions)
             .start_with(|mut arguments| {

@@ -11,7 +11,7 @@ use anthill_contracts::job::budget::Amount;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::knowledge::{Embedder, KnowledgeError};
 use anthill_contracts::ports::model::{Price, WorstCase};
-use anthill_contracts::ports::store::Costs;
+use anthill_contracts::ports::store::ModelCosts;
 use anthill_models::{Embeddings, Registry};
 use anthill_store::Engine;
 use futures::future::BoxFuture;
@@ -109,7 +109,7 @@ impl EmbeddingLedger {
             })?);
         }
         let (vectors, tokens) = self.client.embed_counted(&texts).await?;
-        let costs = Costs {
+        let costs = ModelCosts {
             known: tokens.map_or(Amount::ZERO, |tokens| self.cost(model, tokens)),
             unknown: if tokens.is_some() { Amount::ZERO } else { bound },
         };

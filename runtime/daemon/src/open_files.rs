@@ -16,7 +16,7 @@ pub const NEEDED: u64 = 64;
 const SOFT_LIMIT_MAX: u64 = 1 << 20;
 
 /// Raises the soft limit to the maximum, and fails if it is still too low.
-pub fn prepare() -> Result<(), UserError> {
+pub fn raise_limit() -> Result<(), UserError> {
     let limit = getrlimit(Resource::Nofile);
     let wanted = target_limit(limit.maximum);
     if limit.current.is_some_and(|current| current < wanted) {
@@ -29,17 +29,17 @@ pub fn prepare() -> Result<(), UserError> {
             },
         );
     }
-    demand(NEEDED)
+    require_limit(NEEDED)
 }
 
 /// Fails if the open file limit is below `needed`.
-pub fn demand(needed: u64) -> Result<(), UserError> {
+pub fn require_limit(needed: u64) -> Result<(), UserError> {
     check_limit(getrlimit(Resource::Nofile).current, needed)
 }
 
 /// Caps the `wanted` connections of each of the two listeners at a quarter of the open file limit. This leaves half for
 /// the store, models and programs.
-pub fn connections(wanted: usize) -> usize {
+pub fn cap_connections(wanted: usize) -> usize {
     cap_at_quarter(wanted, getrlimit(Resource::Nofile).current)
 }
 
@@ -62,6 +62,10 @@ fn check_limit(limit: Option<u64>, needed: u64) -> Result<(), UserError> {
         _ => Ok(()),
     }
 }
+
+// Former names, for backward compatibility.
+#[doc(hidden)]
+pub use self::{cap_connections as connections, raise_limit as prepare, require_limit as demand};
 
 #[cfg(test)]
 mod tests;

@@ -75,6 +75,6 @@ impl OsSignals {
     clippy::disallowed_methods,
     reason = "the second signal asks for exactly this"
 )]
-pub fn kill_process() -> ! {
+pub fn exit_immediately() -> ! {
     std::process::exit(i32::from(KILLED_EXIT))
 }

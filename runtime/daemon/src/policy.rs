@@ -15,7 +15,7 @@ use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::job::tool_names;
 use anthill_contracts::ports::operations::PeriodLimits;
 pub use anthill_rules::{
-    Author, Case, CaseUsage, Explanation, LivePolicy, PolicyFile, PolicyFileError, PolicySettings,
+    Author, CaseUsage, Explanation, LivePolicy, PolicyCase, PolicyFile, PolicyFileError, PolicySettings,
     RuleResult, explain,
 };
 use serde::{Deserialize, Serialize};
@@ -106,25 +106,25 @@ pub fn check_bundle(bundle: &Bundle) -> Result<(), UserError> {
     PolicyFile::parse(text, Author::Bundle)
         .map(drop)
         .map_err(|errors| {
-            let summary = PolicyFileError::summary(PolicyFile::IN_BUNDLE, &errors);
+            let summary = PolicyFileError::summary(PolicyFile::BUNDLE_FILE_NAME, &errors);
             invalid(format!("the bundle `{}`: {summary}", bundle.name))
         })
 }
 
 /// Returns the tool names in a policy that match no tool of the bundle. Rules for these names never apply to
 /// the bundle.
-pub fn unknown_names<'a>(file: &'a PolicyFile, roles: &Roles) -> Vec<&'a str> {
+pub fn unknown_tool_names<'a>(file: &'a PolicyFile, roles: &Roles) -> Vec<&'a str> {
     let own = roles.bundle().tools.keys().map(String::as_str);
     let known: Vec<&str> = own.chain(tool_names::DEFAULTS).collect();
     let is_known = |name: &&str| {
-        roles.tool(name).is_some() || known.iter().any(|tool| tool_names::stands_for(name, tool))
+        roles.tool(name).is_some() || known.iter().any(|tool| tool_names::matches_tool(name, tool))
     };
     file.tools().into_iter().filter(|name| !is_known(name)).collect()
 }
 
 /// Returns a warning for each of the `unknown_tool_names`.
 pub fn unknown_tool_warnings(file: &PolicyFile, roles: &Roles) -> Vec<folder::BundleDiagnostic> {
-    let unknown = unknown_names(file, roles).into_iter();
+    let unknown = unknown_tool_names(file, roles).into_iter();
     let warnings = unknown.map(|tool| folder::BundleDiagnostic {
         file: folder::POLICY.to_owned(),
         line: 0,

@@ -172,7 +172,7 @@ impl Reloader {
 
     /// Subscribes to the cluster's policy. Returns the hashes of the settings that should match on all nodes, or `None`
     /// outside a cluster.
-    pub(crate) fn follow(&self, cluster: &Cluster) -> Option<watch::Receiver<SettingHashes>> {
+    pub(crate) fn follow_cluster(&self, cluster: &Cluster) -> Option<watch::Receiver<SettingHashes>> {
         let shared = self.shared.as_ref()?;
         shared.peers.set(cluster);
         shared.policy.follow(cluster);
@@ -188,7 +188,7 @@ impl Reloader {
         let differing = shared
             .peers
             .cluster()
-            .and_then(|cluster| settings::warning(&cluster.cards()));
+            .and_then(|cluster| settings::drift_warning(&cluster.cards()));
         shared.policy.warning().into_iter().chain(differing).collect()
     }
 
@@ -283,7 +283,7 @@ impl Reloader {
             return Err(UserError::new(&codes::SERVER_BUSY, "the daemon is starting"));
         };
         read.health_socket()?;
-        let filter = telemetry::filter_of(&read.telemetry, telemetry::DAEMON_LOG)?;
+        let filter = telemetry::log_filter(&read.telemetry, telemetry::DAEMON_LOG)?;
         let mut next = merge_reloadable(&config.config, read);
         if parts.local_node.failure().is_some() {
             // The failed stores are reopened as soon as possible, so the new limit needs no restart.

@@ -92,7 +92,7 @@ impl Daemon {
         before_serving: impl FnOnce(),
     ) -> Result<Self, UserError> {
         let config = &startup.config;
-        if boot::is_held(&config.data.dir) {
+        if boot::is_locked(&config.data.dir) {
             // The directory's owner may also be using the same ports. Fail with the error that identifies the owner,
             // which is more useful than "address in use".
             match config.cluster.store {
@@ -104,7 +104,7 @@ impl Daemon {
         let address = config.health_socket()?;
         let health = match telemetry::serve_health(address, vitals.clone()) {
             Err(_) if config.telemetry.metrics_addr.is_none() => {
-                telemetry::serve_health(any_port(address), vitals.clone())
+                telemetry::serve_health(with_any_port(address), vitals.clone())
             }
             started => started,
         }?;
@@ -125,7 +125,7 @@ impl Daemon {
                 .get_or_init(|| front_handlers::local_url(*address, context.certificate.is_some()));
         }
         let incarnation = recovery::start_with_retry(&context).await?;
-        let metrics = health.page(context.vitals.clone());
+        let metrics = health.renderer(context.vitals.clone());
         let listening = match listen(config, &context, port, metrics, before_serving).await {
             Ok(listening) => listening,
             Err(problem) => {
@@ -136,7 +136,7 @@ impl Daemon {
                 return Err(problem);
             }
         };
-        context.vitals.opened();
+        context.vitals.set_running();
         for text in unavailable_entry_warnings(config)
             .into_iter()
             .chain(context.vitals.warnings())
@@ -201,7 +201,7 @@ impl Daemon {
     /// Waits up to `serve.drain` for in-flight calls, pauses the remaining jobs, and releases all resources.
     /// `on_drained` receives the outcome of each job that was running.
     pub async fn stop(self, on_drained: impl FnOnce(&[(JobId, JobEnd)])) -> Result<(), UserError> {
-        self.context.vitals.draining();
+        self.context.vitals.set_stopping();
         self.context.systemd.notify_stopping();
         let patience = self.context.live.now().drain.duration();
         let draining = async {
@@ -271,7 +271,7 @@ async fn open_port(serve: &ServeConfig) -> Result<Option<BoundPort>, UserError> 
         return Ok(None);
     };
     let opened = match sockets::listen_at(address).await {
-        Err(_) if serve.listen.is_none() => sockets::listen_at(any_port(address)).await,
+        Err(_) if serve.listen.is_none() => sockets::listen_at(with_any_port(address)).await,
         opened => opened,
     };
     opened.map(Some)
@@ -303,7 +303,7 @@ async fn listen(
         http = Some(address);
     }
     let wanted = config.serve.connections_max;
-    let connections_max = open_files::connections(wanted);
+    let connections_max = open_files::cap_connections(wanted);
     if connections_max < wanted {
         notices::notice(&format!(
             "`serve.connections_max` is {connections_max} instead of {wanted} because the open file limit \
@@ -340,7 +340,7 @@ async fn listen(
 
 /// Returns the address with any free port, as a fallback if another daemon on this machine uses the default port. A
 /// configured port never falls back, because clients rely on it.
-const fn any_port(default: SocketAddr) -> SocketAddr {
+const fn with_any_port(default: SocketAddr) -> SocketAddr {
     SocketAddr::new(default.ip(), 0)
 }
 

@@ -102,14 +102,15 @@ async fn download(model: &str, folder: PathBuf) -> LoadResult {
     }
     spawn_blocking(move || -> LoadResult {
         let embedder = StaticEmbedder::new(&files)?;
-        cache(&files, &folder).map_err(|error| format!("cannot write {}: {error}", folder.display()))?;
+        write_cache(&files, &folder)
+            .map_err(|error| format!("cannot write {}: {error}", folder.display()))?;
         Ok(embedder)
     })
     .await?
 }
 
 /// Creates a model's folder atomically.
-fn cache(files: &ModelFiles, folder: &Path) -> io::Result<()> {
+fn write_cache(files: &ModelFiles, folder: &Path) -> io::Result<()> {
     let parent = folder.parent().unwrap_or(folder);
     // This may create the data directory, which is private.
     DirBuilder::new().recursive(true).mode(0o700).create(parent)?;

@@ -10,7 +10,7 @@ use anthill_contracts::job::table::TableFormat;
 use anthill_contracts::ports::services::JobReads;
 use anthill_formats::TableWriter;
 
-pub use anthill_formats::unescaped;
+pub use anthill_formats::unescape_formula;
 
 /// Writes a job's rows with their results so far. `format` defaults to the job's format, and `visit` is
 /// called on each batch before it is written.

@@ -89,7 +89,7 @@ fn with_current_crate_names(filter: &str) -> String {
 }
 
 /// Returns the configured log filter, or else `default`.
-pub fn filter_of(config: &TelemetryConfig, default: &str) -> Result<EnvFilter, UserError> {
+pub fn log_filter(config: &TelemetryConfig, default: &str) -> Result<EnvFilter, UserError> {
     let log = config.log.as_deref().unwrap_or(default);
     let filter = EnvFilter::try_new(with_current_crate_names(log)).map_err(|error| {
         let message = format!("invalid log filter `{log}`: {error}");
@@ -146,7 +146,7 @@ pub fn describe() {
 
 // Former names, for backward compatibility.
 #[doc(hidden)]
-pub use self::LogFilterHandle as Log;
+pub use self::{LogFilterHandle as Log, log_filter as filter_of};
 
 #[doc(hidden)]
 impl LogFilterHandle {

@@ -104,11 +104,11 @@ impl InputFormat {
 
     fn guess(path: &str, text: &[u8]) -> Self {
         let name = path.rsplit('/').next().unwrap_or(path).to_ascii_lowercase();
-        if let Some(format) = by_whole_name(&name) {
+        if let Some(format) = detect_by_file_name(&name) {
             return format;
         }
         let extension = name.rsplit_once('.').map_or("", |(_, extension)| extension);
-        by_extension(extension).unwrap_or_else(|| by_content(text))
+        detect_by_extension(extension).unwrap_or_else(|| detect_by_content(text))
     }
 
     /// Returns the formats to try, in order, until one yields text. A source file without comments is read verbatim.
@@ -143,7 +143,7 @@ impl InputFormat {
     }
 }
 
-fn by_whole_name(name: &str) -> Option<InputFormat> {
+fn detect_by_file_name(name: &str) -> Option<InputFormat> {
     match name {
         "makefile" | "gnumakefile" | "dockerfile" | "containerfile" | "cmakelists.txt" | "justfile"
         | "gemfile" | "rakefile" => Some(InputFormat::Source(&HASH)),
@@ -152,7 +152,7 @@ fn by_whole_name(name: &str) -> Option<InputFormat> {
     }
 }
 
-fn by_extension(extension: &str) -> Option<InputFormat> {
+fn detect_by_extension(extension: &str) -> Option<InputFormat> {
     let format = match extension {
         "md" | "markdown" | "mdown" | "mkd" | "qmd" | "rmd" => InputFormat::Markdown,
         "mdx" => InputFormat::Mdx,
@@ -191,7 +191,7 @@ fn by_extension(extension: &str) -> Option<InputFormat> {
     Some(format)
 }
 
-fn by_content(text: &[u8]) -> InputFormat {
+fn detect_by_content(text: &[u8]) -> InputFormat {
     let text = text.trim_ascii_start();
     let begins = |word: &[u8]| {
         text.get(..word.len())

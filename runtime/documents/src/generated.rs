@@ -18,12 +18,12 @@ pub struct GeneratedPaths {
 
 impl GeneratedPaths {
     /// Excludes a data directory, even from inputs that are inside it.
-    pub fn add_data(&mut self, folder: PathBuf) {
+    pub fn add_data_dir(&mut self, folder: PathBuf) {
         self.data_dirs.insert(folder);
     }
 
     /// Allows inputs inside `folder`, a folder of the data directory that holds uploads.
-    pub fn add_received(&mut self, folder: PathBuf) {
+    pub fn add_upload_dir(&mut self, folder: PathBuf) {
         self.upload_dirs.insert(folder);
     }
 

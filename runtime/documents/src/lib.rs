@@ -18,7 +18,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::job::document::{DocumentSlice, Passage, SkipReason, SkippedFile, SourceRange};
 use anthill_contracts::job::extracted_text::{Provenance, TextRef};
 use anthill_contracts::job::spec::{InputSpec, WorkSpec};
-use anthill_contracts::job::table::{Batches, TableHeader, TableRequest};
+use anthill_contracts::job::table::{BatchBuilder, TableHeader, TableRequest};
 use anthill_contracts::job::workspace::WorkspaceSpec;
 use anthill_contracts::ports::extractor::Extractor;
 use anthill_contracts::ports::sources::{DocumentListing, InputSources, LocatedQuote, SourceError};
@@ -72,7 +72,7 @@ impl SourceLimits {
     pub const CHUNK_BYTES_MAX: u64 = 256 * 1024;
 
     /// Returns the limits configured in the `work` section of a spec.
-    pub const fn of(work: &WorkSpec) -> Self {
+    pub const fn from_spec(work: &WorkSpec) -> Self {
         Self {
             file_bytes_max: work.file_bytes_max,
             chunk_bytes: work.chunk_bytes,
@@ -89,7 +89,7 @@ impl SourceLimits {
 
 impl Default for SourceLimits {
     fn default() -> Self {
-        Self::of(&WorkSpec::default())
+        Self::from_spec(&WorkSpec::default())
     }
 }
 
@@ -131,14 +131,14 @@ impl FolderSources {
     /// Uses each input's label, if it has one, as its path prefix. Paths only have a prefix if there are several
     /// inputs.
     #[must_use]
-    pub fn labelled(mut self, labels: &[Option<&str>]) -> Self {
+    pub fn with_labels(mut self, labels: &[Option<&str>]) -> Self {
         self.roots.assign_labels(labels);
         self
     }
 
     /// Excludes the files that anthill itself generated.
     #[must_use]
-    pub fn without(mut self, own: GeneratedPaths) -> Self {
+    pub fn without_generated(mut self, own: GeneratedPaths) -> Self {
         self.roots.exclude_generated(own);
         self
     }
@@ -154,7 +154,7 @@ impl FolderSources {
 
     /// Lists only the files that a workspace would hold.
     #[must_use]
-    pub const fn obeying_ignore_files(mut self) -> Self {
+    pub const fn with_ignore_files(mut self) -> Self {
         self.roots.obeys_ignore_files = true;
         self
     }
@@ -170,7 +170,7 @@ impl FolderSources {
     /// Scans a file, or returns the cached result if the file has not changed.
     fn scan_cached(&self, path: &str) -> Result<ScanOutcome, SourceError> {
         let (file, metadata) = self.roots.open_file(path)?;
-        let fingerprint = FileFingerprint::of(&metadata);
+        let fingerprint = FileFingerprint::from_metadata(&metadata);
         if let Some(verdict) = self.cached_scan(path, fingerprint) {
             return Ok(verdict);
         }
@@ -182,7 +182,7 @@ impl FolderSources {
         let verdict = self.scan_file(path, &file)?;
         let unchanged = file
             .metadata()
-            .is_ok_and(|now| FileFingerprint::of(&now) == fingerprint);
+            .is_ok_and(|now| FileFingerprint::from_metadata(&now) == fingerprint);
         if unchanged {
             let mut judged = lock(&self.scan_cache);
             if judged.len() >= FILES_MAX {
@@ -272,7 +272,7 @@ impl FolderSources {
     ) -> Result<Option<String>, SourceError> {
         let page = self.render_segment(path, scan, &scan.segments[scan.segment_at(range.start)])?;
         let renderings = page.renderings.iter();
-        let mut passages = renderings.flat_map(|rendering| passages_of(path, &page.decoded, rendering));
+        let mut passages = renderings.flat_map(|rendering| block_passages(path, &page.decoded, rendering));
         let row = passages.find(|passage| passage.start < range.end && range.start < passage.end);
         Ok(row.and_then(|row| row.structure.header.filter(|header| *header != row.text)))
     }
@@ -405,7 +405,7 @@ impl FolderSources {
 }
 
 impl InputSources for FolderSources {
-    fn table(&self, request: &TableRequest) -> Result<(TableHeader, Batches), UserError> {
+    fn table(&self, request: &TableRequest) -> Result<(TableHeader, BatchBuilder), UserError> {
         table::read(
             &self.roots,
             self.extraction.as_ref().map(|extraction| &*extraction.extractor),
@@ -494,7 +494,7 @@ impl InputSources for FolderSources {
             let decoded = self.read_segment(&slice.path, &scan, segment)?;
             let parsed = parse::parse(scan.format, decoded.text(), &segment.context);
             for rendering in &parsed.renderings {
-                passages.extend(passages_of(&slice.path, &decoded, rendering));
+                passages.extend(block_passages(&slice.path, &decoded, rendering));
             }
         }
         passages.retain(|passage| (slice.start..slice.end).contains(&passage.start));
@@ -571,7 +571,7 @@ fn read_at_most(path: &str, content: impl Read, bytes_max: u64) -> Result<Vec<u8
     Ok(bytes)
 }
 
-fn passages_of(path: &str, decoded: &DecodedRange, block: &RenderedBlock) -> Vec<Passage> {
+fn block_passages(path: &str, decoded: &DecodedRange, block: &RenderedBlock) -> Vec<Passage> {
     let passage = |(text, range): (&str, TextRange)| {
         let SourceRange { start, end } = file_range(decoded, range);
         Passage {

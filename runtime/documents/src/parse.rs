@@ -254,7 +254,7 @@ impl PassageWriter {
 
     /// Ends the current passage. `header` is set for a table row.
     fn end_passage(&mut self, header: Option<Arc<str>>) {
-        if let Some(mut rendering) = self.current.take(self.heading.as_ref()) {
+        if let Some(mut rendering) = self.current.take_block(self.heading.as_ref()) {
             rendering.role = BlockRole {
                 headings: self.headings.titles(),
                 is_code: self.is_code,
@@ -286,7 +286,7 @@ impl PassageWriter {
 
     /// Ends the current text as the nearest heading, without changing the outline. Returns that heading.
     fn end_title(&mut self) -> Option<Arc<str>> {
-        let mut rendering = self.current.take(None)?;
+        let mut rendering = self.current.take_block(None)?;
         rendering.role.headings = self.headings.titles();
         self.heading = Some(truncate_heading(&rendering.text));
         self.renderings.extend(self.pending_heading.replace(rendering));

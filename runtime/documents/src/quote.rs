@@ -7,7 +7,7 @@
 
 use std::cell::OnceCell;
 
-use anthill_contracts::ports::sources::PLACE_BYTES_MAX;
+use anthill_contracts::ports::sources::QUOTE_RANGE_BYTES_MAX;
 use anthill_text::fold::FoldedText;
 use anthill_text::quotation::{Haystack, Quotation, QuotationMatch};
 
@@ -129,7 +129,7 @@ impl QuoteSearcher {
 
     /// Searches for a quotation within `bounds`. Returns the range of the match and the cost of the search.
     pub(super) fn find(&self, wanted: &Quotation<'_>, bounds: TextRange) -> (Option<TextRange>, u64) {
-        let is_short = |range: TextRange| range.1.saturating_sub(range.0) as u64 <= PLACE_BYTES_MAX;
+        let is_short = |range: TextRange| range.1.saturating_sub(range.0) as u64 <= QUOTE_RANGE_BYTES_MAX;
         let fits = |range: TextRange| bounds.0 <= range.0 && range.1 <= bounds.1 && is_short(range);
         let is_close = |found: QuotationMatch| self.rendered_match_range(found, wanted).is_some_and(fits);
         let (found, work) = self.rendered.find_where(wanted, &is_close);

@@ -339,7 +339,7 @@ impl RenderedBlockBuilder {
 
     /// Finishes the current block and resets the builder. Returns `None` if the text has no letter or digit, because
     /// horizontal rules, bullets and table borders are not passages.
-    pub(super) fn take(&mut self, heading: Option<&Arc<str>>) -> Option<RenderedBlock> {
+    pub(super) fn take_block(&mut self, heading: Option<&Arc<str>>) -> Option<RenderedBlock> {
         let shift = self.shift;
         let built = std::mem::take(self);
         self.shift = shift;

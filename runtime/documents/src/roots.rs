@@ -204,7 +204,7 @@ impl InputRoots {
 
     fn resolve<'a>(&'a self, path: &'a str) -> Result<(&'a InputRoot, &'a str), SourceError> {
         if path.is_empty() || path.len() > PATH_BYTES_MAX || path.contains('\0') {
-            return Err(outside(path));
+            return Err(outside_error(path));
         }
         self.all
             .iter()
@@ -213,7 +213,7 @@ impl InputRoots {
                 root.file.is_some() || (is_visible_relative(below) && root.filter.selects_file(below))
             })
             .filter(|(root, below)| !self.generated.excludes(&root.base, &root.base.join(below)))
-            .ok_or_else(|| outside(path))
+            .ok_or_else(|| outside_error(path))
     }
 }
 
@@ -264,7 +264,7 @@ impl InputRoot {
         let metadata = file.metadata().map_err(|error| source_error(path, &error))?;
         let again = check_on_disk(&self.base, below, path)?;
         if !same_file(&checked, &metadata) || !same_file(&again, &metadata) {
-            return Err(outside(path));
+            return Err(outside_error(path));
         }
         Ok((file, metadata))
     }
@@ -508,12 +508,12 @@ fn open_without_links(full: &Path, path: &str) -> Result<Option<(File, Metadata)
         let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let file = match openat2(CWD, full, flags, Mode::empty(), ResolveFlags::NO_SYMLINKS) {
             Err(Errno::NOSYS | Errno::PERM) => return Ok(None),
-            Err(Errno::LOOP) => return Err(outside(path)),
+            Err(Errno::LOOP) => return Err(outside_error(path)),
             opened => File::from(opened.map_err(|error| source_error(path, &error.into()))?),
         };
         let metadata = file.metadata().map_err(|error| source_error(path, &error))?;
         if metadata.is_symlink() {
-            Err(outside(path))
+            Err(outside_error(path))
         } else if metadata.is_file() {
             Ok(Some((file, metadata)))
         } else {
@@ -536,13 +536,13 @@ fn check_on_disk(base: &Path, below: &str, path: &str) -> Result<Metadata, Sourc
         full.push(name);
         let metadata = fs::symlink_metadata(&full).map_err(|error| source_error(path, &error))?;
         if metadata.is_symlink() {
-            return Err(outside(path));
+            return Err(outside_error(path));
         }
         last = Some(metadata);
     }
     // This also rejects a base that has become a link since the inputs were opened.
     if fs::canonicalize(&full).map_err(|error| source_error(path, &error))? != full {
-        return Err(outside(path));
+        return Err(outside_error(path));
     }
     last.filter(Metadata::is_file)
         .ok_or_else(|| unreadable(path, "it is not a regular file"))
@@ -587,7 +587,7 @@ fn failed_path(error: &ignore::Error) -> Option<&Path> {
     }
 }
 
-fn outside(path: &str) -> SourceError {
+fn outside_error(path: &str) -> SourceError {
     SourceError::Outside {
         path: path.to_owned(),
     }

@@ -4,7 +4,7 @@
 //! retains only slightly more text than the longest possible match.
 
 use anthill_contracts::job::document::SourceRange;
-use anthill_contracts::ports::sources::PLACE_BYTES_MAX;
+use anthill_contracts::ports::sources::QUOTE_RANGE_BYTES_MAX;
 use anthill_text::quotation::Quotation;
 
 use super::decode::DecodedRange;
@@ -106,7 +106,7 @@ impl SegmentWindow {
     fn resolve_match(&self, range: TextRange) -> Option<(SourceRange, String)> {
         let place = (range.0 < range.1).then(|| self.file_range(range))?;
         // Some characters take more bytes in the file's encoding than in UTF-8.
-        let is_short = place.end.saturating_sub(place.start) <= PLACE_BYTES_MAX;
+        let is_short = place.end.saturating_sub(place.start) <= QUOTE_RANGE_BYTES_MAX;
         is_short.then(|| (place, self.searcher.source_text(range).to_owned()))
     }
 

@@ -48,12 +48,12 @@ pub(super) fn segments(format: InputFormat, text: &str, chunk: usize) -> Vec<Seg
         InputFormat::Component => markup_segments(text, MarkupDialect::Component, cutter),
         InputFormat::Xml => markup_segments(text, MarkupDialect::Xml, cutter),
         InputFormat::Json => {
-            mark_json_values(text, &mut cutter);
+            offer_json_splits(text, &mut cutter);
             without_context(cutter.finish())
         }
         InputFormat::Table => csv_segments(text, cutter),
         InputFormat::Text | InputFormat::AsciiDoc | InputFormat::Extracted => {
-            mark_lines(text, &mut |mark, line| cutter.offer_line(mark, line));
+            offer_line_splits(text, &mut |mark, line| cutter.offer_line(mark, line));
             without_context(cutter.finish())
         }
         InputFormat::Source(_)
@@ -61,7 +61,7 @@ pub(super) fn segments(format: InputFormat, text: &str, chunk: usize) -> Vec<Seg
         | InputFormat::Subtitles
         | InputFormat::Log
         | InputFormat::Listing => {
-            mark_lines(text, &mut |mark, _| cutter.offer(mark));
+            offer_line_splits(text, &mut |mark, _| cutter.offer(mark));
             without_context(cutter.finish())
         }
     }
@@ -240,7 +240,7 @@ fn continues_row(line: &str) -> bool {
     is_item || lines::is_rule(line) || ["<td", "<th", "</t"].iter().any(|tag| content.starts_with(tag))
 }
 
-fn mark_lines(text: &str, offer: &mut dyn FnMut(SplitPoint, &str)) {
+fn offer_line_splits(text: &str, offer: &mut dyn FnMut(SplitPoint, &str)) {
     let mut after_blank = false;
     for (at, line) in lines::with_offsets(text) {
         let blank = line.trim_ascii().is_empty();
@@ -286,7 +286,7 @@ fn csv_segments(text: &str, mut cutter: Splitter<'_>) -> Vec<SegmentBounds> {
 }
 
 /// Offers a split after each comma and newline outside JSON strings.
-fn mark_json_values(text: &str, cutter: &mut Splitter<'_>) {
+fn offer_json_splits(text: &str, cutter: &mut Splitter<'_>) {
     let mut in_string = false;
     let mut escaped = false;
     for (at, byte) in text.bytes().enumerate() {
@@ -354,7 +354,7 @@ fn markup_segments(text: &str, dialect: MarkupDialect, mut cutter: Splitter<'_>)
     let outline = MarkupOutline::new(text, dialect, None);
     let mut done = 0;
     outline.for_each_markup(&mut |range, begins| {
-        mark_text(&text[done..range.0], done, &mut cutter);
+        offer_text_splits(&text[done..range.0], done, &mut cutter);
         match begins {
             MarkupBoundary::Passage => cutter.offer(SplitPoint::Block(range.0)),
             MarkupBoundary::Row => {
@@ -368,7 +368,7 @@ fn markup_segments(text: &str, dialect: MarkupDialect, mut cutter: Splitter<'_>)
         cutter.offer(SplitPoint::Opaque(range));
         done = range.1;
     });
-    mark_text(&text[done..], done, &mut cutter);
+    offer_text_splits(&text[done..], done, &mut cutter);
     let with_elements = |range: TextRange| SegmentBounds {
         range,
         open_construct: Some(OpenConstruct::Markup(outline.context_at(range.0))),
@@ -377,7 +377,7 @@ fn markup_segments(text: &str, dialect: MarkupDialect, mut cutter: Splitter<'_>)
 }
 
 /// Offers a split at each line end in the text between two tags.
-fn mark_text(text: &str, start: usize, cutter: &mut Splitter<'_>) {
+fn offer_text_splits(text: &str, start: usize, cutter: &mut Splitter<'_>) {
     for at in memchr::memchr_iter(b'\n', text.as_bytes()) {
         cutter.offer(SplitPoint::Line(start + at + 1));
     }

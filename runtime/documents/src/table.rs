@@ -7,7 +7,7 @@ use std::ops::Range;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::document::Encoding;
 use anthill_contracts::job::table::{
-    Batches, Column, TableCell, TableFormat, TableHeader, TableRequest, TableRow, invalid,
+    BatchBuilder, Column, TableCell, TableFormat, TableHeader, TableRequest, TableRow, invalid_table,
 };
 use anthill_contracts::ports::extractor::{DocumentPart, Extractor};
 
@@ -22,7 +22,7 @@ const FILE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 const COLUMNS_MAX: usize = 2000;
 const GROUP_BYTES_MAX: usize = 4096;
 
-type TableResult = Result<(TableHeader, Batches), UserError>;
+type TableResult = Result<(TableHeader, BatchBuilder), UserError>;
 
 pub(super) fn read(
     roots: &InputRoots,
@@ -31,7 +31,7 @@ pub(super) fn read(
 ) -> TableResult {
     let (name, (mut file, metadata)) = roots.open_only_file()?;
     if metadata.len() > FILE_BYTES_MAX {
-        return Err(invalid(format!(
+        return Err(invalid_table(format!(
             "`{name}` exceeds {} MiB: split it",
             FILE_BYTES_MAX >> 20
         )));
@@ -41,14 +41,14 @@ pub(super) fn read(
         .map_err(|error| source_error(&name, &error))?;
     let table = match extractor.filter(|_| bytes.starts_with(b"PK\x03\x04")) {
         Some(extractor) => read_workbook(extractor, &bytes, request),
-        None if request.sheet.is_some() => Err(invalid("it is no XLSX file, so it has no sheets")),
+        None if request.sheet.is_some() => Err(invalid_table("it is no XLSX file, so it has no sheets")),
         None => read_text(&name, bytes, request),
     };
-    table.map_err(|error| invalid(format!("{name}: {}", error.message)))
+    table.map_err(|error| invalid_table(format!("{name}: {}", error.message)))
 }
 
 fn unreadable(why: &str) -> UserError {
-    invalid(format!(
+    invalid_table(format!(
         "it cannot be read as a table ({why}): save it as XLSX, or as CSV or JSON Lines in UTF-8"
     ))
 }
@@ -57,7 +57,7 @@ fn read_text(name: &str, bytes: Vec<u8>, request: &TableRequest) -> TableResult 
     let is_utf8 = str::from_utf8(&bytes).is_ok() && !bytes.iter().take(64).any(|byte| *byte == 0);
     let encoding = match &request.encoding {
         Some(label) => anthill_text::encoding::from_label(label)
-            .ok_or_else(|| invalid(format!("unknown encoding `{label}`: save the file as UTF-8")))?,
+            .ok_or_else(|| invalid_table(format!("unknown encoding `{label}`: save the file as UTF-8")))?,
         None if is_utf8 => Encoding::Utf8,
         None => sniff(&bytes).map_err(|reason| unreadable(reason.description()))?,
     };
@@ -104,7 +104,7 @@ fn read_workbook(extractor: &dyn Extractor, bytes: &[u8], request: &TableRequest
     while let Some(location) = workbook.locations.pop() {
         let text = workbook
             .text
-            .split_off(usize::try_from(location.start).map_err(invalid)?);
+            .split_off(usize::try_from(location.start).map_err(invalid_table)?);
         if let DocumentPart::Named(name) = location.part
             && !text.is_empty()
         {
@@ -112,7 +112,7 @@ fn read_workbook(extractor: &dyn Extractor, bytes: &[u8], request: &TableRequest
         }
     }
     let has_header = |text: &str| {
-        rows_of_sheet(text)
+        sheet_rows(text)
             .take(SAMPLE_ROWS)
             .collect::<Result<Vec<_>, _>>()
             .is_ok_and(|rows| find_header(&rows, request).is_ok())
@@ -125,7 +125,7 @@ fn read_workbook(extractor: &dyn Extractor, bytes: &[u8], request: &TableRequest
     });
     let problem = match (fitting.next(), fitting.next(), &request.sheet) {
         (Some((_, text)), None, _) => {
-            let (header, batches) = read_grid(rows_of_sheet(text), request)?;
+            let (header, batches) = read_grid(sheet_rows(text), request)?;
             return Ok((
                 TableHeader {
                     format: TableFormat::Xlsx,
@@ -135,21 +135,21 @@ fn read_workbook(extractor: &dyn Extractor, bytes: &[u8], request: &TableRequest
                 batches,
             ));
         }
-        _ if sheets.is_empty() => return Err(invalid("it has no rows")),
+        _ if sheets.is_empty() => return Err(invalid_table("it has no rows")),
         (Some(_), ..) => "several sheets could be meant".to_owned(),
         (.., Some(wanted)) => format!("no sheet `{wanted}` has rows"),
         _ => format!("no sheet has the columns `{}`", request.columns.join("`, `")),
     };
     let names: Vec<&str> = sheets.iter().map(|(name, _)| name.as_str()).collect();
-    Err(invalid(format!(
+    Err(invalid_table(format!(
         "{problem}: choose one of `{}` with `--sheet`",
         names.join("`, `")
     )))
 }
 
-fn rows_of_sheet(text: &str) -> impl Iterator<Item = Result<Vec<TableCell>, UserError>> {
+fn sheet_rows(text: &str) -> impl Iterator<Item = Result<Vec<TableCell>, UserError>> {
     text.lines()
-        .map(|line| serde_json::from_str::<Vec<TableCell>>(line).map_err(invalid))
+        .map(|line| serde_json::from_str::<Vec<TableCell>>(line).map_err(invalid_table))
         .filter(has_text)
 }
 
@@ -180,7 +180,7 @@ fn read_grid(
         .iter()
         .rposition(|column| !column.heading.is_empty())
         .map_or(0, |last| last + 1);
-    let mut batches = Batches::default();
+    let mut batches = BatchBuilder::default();
     for cells in first.into_iter().skip(end).map(Ok).chain(rows) {
         let number = batches.rows + 1;
         let mut cells = cells?;
@@ -203,7 +203,7 @@ fn read_grid(
         if (0..cells.len()).any(|column| {
             cells[column] == TableCell::Missing && (request.shows_all || wanted.contains(&column))
         }) {
-            return Err(invalid(format!(
+            return Err(invalid_table(format!(
                 "row {number} has a formula without a value: open the file in a spreadsheet and save it"
             )));
         }
@@ -214,7 +214,7 @@ fn read_grid(
                 .map_or(0, |last| last + 1),
         );
         if used > header.columns.len() {
-            return Err(invalid(format!(
+            return Err(invalid_table(format!(
                 "row {number} (`{:.40}`) has {used} cells, but the header has {}: put cells that contain the separator in quotes, with no space before them",
                 cells[0].text(),
                 header.columns.len()
@@ -243,22 +243,22 @@ fn find_header(
         .map(|row| row.iter().map(|cell| cell.text().trim().to_owned()).collect())
         .collect();
     if rows.iter().any(|row| row.len() > COLUMNS_MAX) {
-        return Err(too_wide());
+        return Err(too_wide_error());
     }
     let at = |range: Range<usize>| {
         let (upper, lower) = rows
             .get(range.start)
             .zip(rows.get(range.end - 1))
-            .ok_or_else(|| invalid("it has no rows"))?;
+            .ok_or_else(|| invalid_table("it has no rows"))?;
         // A cell of the upper header row is repeated in the heading of each column that it spans, so limit
         // its size.
         if range.len() > 1 && upper.iter().any(|cell| cell.len() > GROUP_BYTES_MAX) {
-            return Err(invalid(format!(
+            return Err(invalid_table(format!(
                 "a cell of its header exceeds {GROUP_BYTES_MAX} bytes: shorten it, or set `--header N`"
             )));
         }
         let header = TableHeader {
-            columns: columns(upper, lower),
+            columns: build_columns(upper, lower),
             ..TableHeader::default()
         };
         require_columns(&header, request).map(|()| (header, range))
@@ -269,7 +269,7 @@ fn find_header(
             (Ok(upper @ 1..SAMPLE_ROWS), Ok(lower)) if (upper..=upper + 1).contains(&lower) => {
                 at(upper - 1..lower)
             }
-            _ => Err(invalid(
+            _ => Err(invalid_table(
                 "invalid `header`: expected a row such as `3`, or two such as `1-2`",
             )),
         };
@@ -295,7 +295,7 @@ fn find_header(
         && !(looks(last, header::is_header)
             && (range.start == 0 || looks(last, header::has_label_above_value)))
     {
-        return Err(invalid(format!(
+        return Err(invalid_table(format!(
             "`{:.60}` may be its header, but looks like data: name a column in the role, or set `--header N`",
             rows[last].join(", ")
         )));
@@ -311,8 +311,8 @@ fn find_header(
     Ok((found, range))
 }
 
-fn too_wide() -> UserError {
-    invalid(format!("it has more than {COLUMNS_MAX} columns: remove some"))
+fn too_wide_error() -> UserError {
+    invalid_table(format!("it has more than {COLUMNS_MAX} columns: remove some"))
 }
 
 fn require_columns(header: &TableHeader, request: &TableRequest) -> Result<(), UserError> {
@@ -324,7 +324,7 @@ fn require_columns(header: &TableHeader, request: &TableRequest) -> Result<(), U
 
 /// Builds the columns from two header rows, which are identical for a one-row header. The upper row disambiguates equal
 /// names.
-fn columns(upper: &[String], lower: &[String]) -> Vec<Column> {
+fn build_columns(upper: &[String], lower: &[String]) -> Vec<Column> {
     let mut taken = BTreeSet::new();
     let mut group = "";
     (0..upper.len().max(lower.len()))

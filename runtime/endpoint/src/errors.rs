@@ -68,7 +68,7 @@ impl CallError {
         })
     }
 
-    fn object(&self, api: ModelApi) -> Object {
+    fn error_object(&self, api: ModelApi) -> Object {
         let code = match self.error.code {
             code if code == &codes::PROMPT_TOO_LONG => "context_length_exceeded",
             code if code == &codes::MODEL_FILTERED => "content_filter",
@@ -87,7 +87,8 @@ impl CallError {
             .error
             .to_string()
             .replace(self.error.code.remedy, self.remedy());
-        object! { "message" => message, "type" => kind, "code" => code, "param" => () }.overlaid(&self.object)
+        object! { "message" => message, "type" => kind, "code" => code, "param" => () }
+            .with_overrides(&self.object)
     }
 
     /// Returns the remedy for the error code. Advice to resume a job after a provider error is replaced, because a
@@ -105,7 +106,7 @@ impl CallError {
     pub fn response(&self, api: ModelApi) -> EndpointResponse {
         let code = self.error.code;
         let body = object! {
-            "error" => self.object(api),
+            "error" => self.error_object(api),
             "type" => if is_anthropic(api) { "error".to_owned() } else { format!("urn:anthill:{}", code.id) },
             "title" => code.title,
             "status" => self.status,
@@ -122,8 +123,8 @@ impl CallError {
     }
 
     /// Returns the error event that ends a stream after `sent` events.
-    pub(crate) fn event(&self, api: ModelApi, sent: usize) -> String {
-        let error = self.object(api);
+    pub(crate) fn stream_event(&self, api: ModelApi, sent: usize) -> String {
+        let error = self.error_object(api);
         let (name, data) = match api {
             ModelApi::Chat => ("", Object::default()),
             ModelApi::Responses => (

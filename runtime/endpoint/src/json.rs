@@ -26,7 +26,7 @@ macro_rules! object {
 }
 pub(crate) use object;
 
-pub fn raw(value: &(impl Serialize + ?Sized)) -> Raw {
+pub fn to_raw(value: &(impl Serialize + ?Sized)) -> Raw {
     serde_json::value::to_raw_value(value).unwrap_or_default()
 }
 
@@ -124,7 +124,7 @@ impl Object {
 
     /// Sets a field. An existing field keeps its position.
     pub fn set(&mut self, name: &str, value: &(impl Serialize + ?Sized)) {
-        self.set_raw(name, raw(value));
+        self.set_raw(name, to_raw(value));
     }
 
     /// Like [`Self::set`], but does not copy the value.
@@ -151,7 +151,7 @@ impl Object {
 
     /// Sets each non-null field of `other`, replacing existing values.
     #[must_use]
-    pub fn overlaid(mut self, other: &Self) -> Self {
+    pub fn with_overrides(mut self, other: &Self) -> Self {
         for (name, value) in other.fields() {
             self.set(name, value);
         }
@@ -160,7 +160,7 @@ impl Object {
 
     /// Appends all fields of `other`, which must have no names in common with this object.
     #[must_use]
-    pub(crate) fn joined(mut self, other: Self) -> Self {
+    pub(crate) fn concat(mut self, other: Self) -> Self {
         self.0.extend(other.0);
         self
     }
@@ -183,7 +183,7 @@ impl Object {
 
 impl fmt::Display for Object {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(raw(self).get())
+        f.write_str(to_raw(self).get())
     }
 }
 

@@ -52,7 +52,7 @@ pub const PATHS: [(&str, ModelApi); 5] = [
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// Returns the API that is served at a path.
-pub fn api_at(path: &str) -> Option<ModelApi> {
+pub fn api_for_path(path: &str) -> Option<ModelApi> {
     PATHS.iter().find(|(own, _)| *own == path).map(|(_, api)| *api)
 }
 
@@ -145,7 +145,7 @@ impl Responder {
                 );
             }
         };
-        let ignored = live.ignored();
+        let ignored = live.ignored_hints();
         let rest = stream::unfold(Some((self, live, reply)), |open| async move {
             let (responder, live, mut reply) = open?;
             Some(match next_update(&live, &mut reply).await {
@@ -153,7 +153,7 @@ impl Responder {
                 StreamUpdate::End(reply) => {
                     let events = responder.final_events(reply, &live);
                     (
-                        events.unwrap_or_else(|error| error.event(responder.0.api, live.sent())),
+                        events.unwrap_or_else(|error| error.stream_event(responder.0.api, live.sent_count())),
                         None,
                     )
                 }
@@ -169,7 +169,7 @@ impl Responder {
         let mut reply = reply?;
         match reply.raw.take() {
             Some(raw) => CallError::from_rejection(&raw, &reply.text).map_or(Ok(raw.body), Err),
-            None => Ok(output::ModelOutput::from_reply(reply).response(&self.0)),
+            None => Ok(output::ModelOutput::from_reply(reply).response_body(&self.0)),
         }
     }
 
@@ -182,7 +182,7 @@ impl Responder {
     ) -> Result<String, CallError> {
         let whole = self.complete_body(reply)?;
         match live.remaining() {
-            Some(events) if events.is_empty() && live.sent() == 0 => {
+            Some(events) if events.is_empty() && live.sent_count() == 0 => {
                 Ok(output::EventWriter::new(&self.0).end(&whole))
             }
             Some(events) if !events.is_empty() => Ok(events),

@@ -8,7 +8,7 @@ use anthill_contracts::ports::model::{ModelReply, RawRequest};
 
 use crate::json::Object;
 use crate::references::{first_call_key, id_key, previous_response, tool_call_key};
-use crate::request::{end_users, prompts, text_of};
+use crate::request::{end_users, message_text, prompts};
 
 fn lookup_key(request: &RawRequest, mark: &[u8]) -> Digest {
     let opening = prompts(request).next().unwrap_or_default();
@@ -62,7 +62,7 @@ pub fn continued_response_key(request: &RawRequest) -> Option<Digest> {
         }
         match first_call_key(request.api, &item) {
             Some(call) => Some(lookup_key(request, call.as_bytes())),
-            None => is_reply.then(|| lookup_key(request, without_spaces(&text_of(&item)).as_bytes())),
+            None => is_reply.then(|| lookup_key(request, without_spaces(&message_text(&item)).as_bytes())),
         }
     })
 }

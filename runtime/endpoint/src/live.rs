@@ -72,11 +72,11 @@ impl LiveEvents {
         (!state.is_broken).then(|| state.take_unsent() + &state.held)
     }
 
-    pub(crate) fn sent(&self) -> usize {
+    pub(crate) fn sent_count(&self) -> usize {
         self.lock().sent
     }
 
-    pub(crate) fn ignored(&self) -> Vec<String> {
+    pub(crate) fn ignored_hints(&self) -> Vec<String> {
         self.lock().ignored.clone()
     }
 

@@ -56,7 +56,7 @@ impl ModelOutput {
     }
 
     /// Returns the complete response body in the request's protocol.
-    pub fn response(&self, request: &RawRequest) -> String {
+    pub fn response_body(&self, request: &RawRequest) -> String {
         let response = match request.api {
             ModelApi::Chat => chat::response(&request.delivery, self),
             ModelApi::Responses => responses::response(request, self),
@@ -86,16 +86,16 @@ impl<'a> EventWriter<'a> {
     }
 
     /// Returns the text streamed so far.
-    pub fn written(&self) -> &str {
+    pub fn streamed_text(&self) -> &str {
         &self.text
     }
 
     /// Returns the events that append `text` to the stream.
     pub fn text(&mut self, text: &str) -> String {
         match self.request.api {
-            ModelApi::Chat => chat::text(self, text),
-            ModelApi::Responses => responses::text(self, text),
-            _ => messages::text(self, text),
+            ModelApi::Chat => chat::emit_text(self, text),
+            ModelApi::Responses => responses::emit_text(self, text),
+            _ => messages::emit_text(self, text),
         }
         self.text.push_str(text);
         std::mem::take(&mut self.events)
@@ -105,16 +105,16 @@ impl<'a> EventWriter<'a> {
     pub fn end(mut self, response: &str) -> String {
         let response = Object::parse(response);
         match self.request.api {
-            ModelApi::Chat => chat::end(&mut self, &response),
-            ModelApi::Responses => responses::end(&mut self, &response),
-            _ => messages::end(&mut self, &response),
+            ModelApi::Chat => chat::emit_end(&mut self, &response),
+            ModelApi::Responses => responses::emit_end(&mut self, &response),
+            _ => messages::emit_end(&mut self, &response),
         }
         self.events
     }
 
     /// Appends an event of the type `kind`.
     fn emit(&mut self, kind: &str, fields: &Object) {
-        let mut data = Object::default().with("type", kind).overlaid(fields);
+        let mut data = Object::default().with("type", kind).with_overrides(fields);
         if self.request.api == ModelApi::Responses {
             data.set("sequence_number", &self.count);
         }

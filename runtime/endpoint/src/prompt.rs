@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use anthill_contracts::ports::model::ModelApi;
 
-use crate::json::{Object, ParseResult, Raw, is_empty, object, parse_field, raw};
+use crate::json::{Object, ParseResult, Raw, is_empty, object, parse_field, to_raw};
 use crate::stop::StopSequences;
 use crate::survey::is_default;
 
@@ -53,7 +53,7 @@ const HINTS: [&str; 13] = [
 ];
 
 /// Fields that clients copy from a response into their next request, and that mean nothing to a model.
-const ECHOES: [&str; 6] = ["id", "index", "parsed", "parsed_arguments", "status", "type"];
+const ECHOED_FIELDS: [&str; 6] = ["id", "index", "parsed", "parsed_arguments", "status", "type"];
 
 /// A request, independent of any protocol.
 #[derive(Default)]
@@ -121,7 +121,7 @@ pub(crate) enum PromptToolChoice {
     Named(String),
 }
 
-const fn column(api: ModelApi) -> usize {
+const fn settings_column(api: ModelApi) -> usize {
     match api {
         ModelApi::Chat => 0,
         ModelApi::Responses => 1,
@@ -130,8 +130,8 @@ const fn column(api: ModelApi) -> usize {
 }
 
 /// Returns the error for something that a provider's protocol cannot express.
-pub(crate) fn no_equivalent(name: &str, api: ModelApi) -> String {
-    let protocol = ["Chat Completions", "Responses", "Messages"][column(api)];
+pub(crate) fn no_equivalent_error(name: &str, api: ModelApi) -> String {
+    let protocol = ["Chat Completions", "Responses", "Messages"][settings_column(api)];
     format!(
         "`{name:.100}` has no equivalent in {protocol}, which this model's provider speaks: remove it, or use another model"
     )
@@ -142,12 +142,12 @@ impl Prompt {
     pub(crate) fn read(api: ModelApi, mut body: Object) -> ParseResult<Self> {
         let mut prompt = Self::default();
         for row in &SETTINGS {
-            let path = row[column(api)];
+            let path = row[settings_column(api)];
             let value = body
                 .remove(path)
                 .filter(|value| !path.is_empty() && !is_empty(value));
             let value = value.map(|value| match path {
-                "tool_choice.disable_parallel_tool_use" => raw(&(value.get() != "true")),
+                "tool_choice.disable_parallel_tool_use" => to_raw(&(value.get() != "true")),
                 _ => value,
             });
             let value = value.filter(|value| !is_default(row[0], value.get()));
@@ -182,7 +182,7 @@ impl Prompt {
     /// Returns the body in another protocol.
     pub(crate) fn write(&mut self, api: ModelApi) -> ParseResult<Object> {
         if let Some(name) = self.foreign.first() {
-            return Err(no_equivalent(name, api));
+            return Err(no_equivalent_error(name, api));
         }
         let mut body = match api {
             ModelApi::Chat => chat::write(self)?,
@@ -190,13 +190,13 @@ impl Prompt {
             _ => messages::write(self)?,
         };
         for (name, row, value) in &self.settings {
-            match row[column(api)] {
+            match row[settings_column(api)] {
                 "" if row[0] == "stop" => self.stops = StopSequences::read(name, value.get())?,
-                "" => return Err(no_equivalent(name, api)),
+                "" => return Err(no_equivalent_error(name, api)),
                 // Providers reject this setting in a request without tools, and it has no effect there.
                 _ if row[0] == "parallel_tool_calls" && self.tools.is_empty() => {}
                 path @ "tool_choice.disable_parallel_tool_use" => {
-                    let choice = object! { "type" => "auto" }.overlaid(&body.object("tool_choice"));
+                    let choice = object! { "type" => "auto" }.with_overrides(&body.object("tool_choice"));
                     if choice.text("type") != "none" {
                         body.set("tool_choice", &choice);
                         body.set_at(path, &true);
@@ -222,7 +222,7 @@ impl Prompt {
     fn ignore_rest(&mut self, object: &Object) {
         let rest = object
             .fields()
-            .filter(|(name, value)| !ECHOES.contains(name) && !is_empty(value));
+            .filter(|(name, value)| !ECHOED_FIELDS.contains(name) && !is_empty(value));
         self.ignored.extend(rest.map(|(name, _)| name.to_owned()));
     }
 
@@ -288,14 +288,14 @@ impl Prompt {
         self.items.push(PromptItem::Message(role, parts));
     }
 
-    fn is_custom(&self, name: &str) -> bool {
+    fn is_custom_tool(&self, name: &str) -> bool {
         self.tools.iter().any(|tool| tool.is_custom && tool.name == name)
     }
 
     /// Returns the leading system instructions, and the items after them.
     fn split_instructions(&self) -> (String, &[PromptItem]) {
         let systems = self.items.iter().map_while(|item| match item {
-            PromptItem::Message(MessageRole::System, parts) => Some(text_of(parts, "\n")),
+            PromptItem::Message(MessageRole::System, parts) => Some(join_text(parts, "\n")),
             _ => None,
         });
         let systems: Vec<String> = systems.collect();
@@ -329,7 +329,7 @@ fn is_text(parts: &[PromptContent]) -> bool {
 }
 
 /// Joins the text parts with `gap`.
-pub(crate) fn text_of(parts: &[PromptContent], gap: &str) -> String {
+pub(crate) fn join_text(parts: &[PromptContent], gap: &str) -> String {
     let texts = parts.iter().filter_map(|part| match part {
         PromptContent::Text(text) => Some(text.as_str()),
         _ => None,
@@ -345,16 +345,16 @@ pub(crate) fn split_data_url(url: &str) -> Option<(&str, &str)> {
 impl ToolUse {
     /// Returns the arguments as the JSON object that the Messages API requires, even if the model did not
     /// write an object.
-    pub(crate) fn input_of(arguments: &str) -> Raw {
+    pub(crate) fn arguments_object(arguments: &str) -> Raw {
         match serde_json::from_str::<Raw>(arguments) {
             Ok(input) if input.get().starts_with('{') => input,
-            _ if arguments.trim().is_empty() => raw(&Object::default()),
-            _ => raw(&object! { "invalid_arguments" => arguments }),
+            _ if arguments.trim().is_empty() => to_raw(&Object::default()),
+            _ => to_raw(&object! { "invalid_arguments" => arguments }),
         }
     }
 
     /// Returns the call in its Chat Completions form.
-    pub(crate) fn in_chat(&self) -> Object {
+    pub(crate) fn to_chat(&self) -> Object {
         let [kind, field] = if self.is_custom {
             ["custom", "input"]
         } else {
@@ -364,7 +364,7 @@ impl ToolUse {
     }
 
     /// Returns the call in its Responses form.
-    pub(crate) fn in_responses(&self) -> Object {
+    pub(crate) fn to_responses(&self) -> Object {
         let [kind, field] = if self.is_custom {
             ["custom_tool_call", "input"]
         } else {

@@ -60,7 +60,7 @@ impl<'a> ReasoningKeys<'a> {
         if has_random_id(call) {
             return key;
         }
-        let prefixes = self.prefixes.get_or_insert_with(|| prefixes(self.request));
+        let prefixes = self.prefixes.get_or_insert_with(|| prefix_hashes(self.request));
         extend_hash(key, prefixes[position.min(prefixes.len() - 1)].as_bytes())
     }
 }
@@ -72,7 +72,7 @@ pub fn has_random_id(call: &ToolCall) -> bool {
     words.any(|word| word.len() >= 16 && word.bytes().collect::<BTreeSet<_>>().len() >= 6)
 }
 
-fn prefixes(request: &RawRequest) -> Vec<Digest> {
+fn prefix_hashes(request: &RawRequest) -> Vec<Digest> {
     let fields = Object::parse(&request.fields);
     let mut hash = ["system", "instructions"]
         .into_iter()

@@ -120,7 +120,7 @@ pub(crate) fn first_call(api: ModelApi, item: &Object) -> Option<ToolCall> {
             let call = item.list("tool_calls").into_iter().next()?;
             (
                 call.text("id"),
-                call.object("function").overlaid(&call.object("custom")),
+                call.object("function").with_overrides(&call.object("custom")),
             )
         }
         ModelApi::Responses => (item.get("name").map(|_| item.text("call_id"))?, item.clone()),
@@ -159,7 +159,11 @@ pub fn returns_reasoning(request: &RawRequest) -> bool {
 }
 
 /// Restores recorded reasoning into the items for the provider, and returns whether there was any.
-pub(crate) fn restore(api: ModelApi, items: &mut Vec<Object>, mut states: BTreeMap<Digest, &Value>) -> bool {
+pub(crate) fn restore_reasoning(
+    api: ModelApi,
+    items: &mut Vec<Object>,
+    mut states: BTreeMap<Digest, &Value>,
+) -> bool {
     let count = states.len();
     let mut place = items.len();
     while place > 0 {
@@ -176,7 +180,8 @@ pub(crate) fn restore(api: ModelApi, items: &mut Vec<Object>, mut states: BTreeM
         let item = &mut items[place];
         match api {
             ModelApi::Chat => {
-                let filled = |own: &Object, kept: &Value| Object::parse(&kept.to_string()).overlaid(own);
+                let filled =
+                    |own: &Object, kept: &Value| Object::parse(&kept.to_string()).with_overrides(own);
                 let calls = item.list("tool_calls");
                 let calls = calls
                     .iter()

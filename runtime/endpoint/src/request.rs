@@ -9,10 +9,10 @@ use anthill_contracts::ports::model::{Delivery, ModelApi, RawRequest, ResolvedRe
 use serde_json::value::RawValue;
 
 use crate::ClientCall;
-use crate::json::{Object, ParseResult, Raw, object, parse_field, raw};
+use crate::json::{Object, ParseResult, Raw, object, parse_field, to_raw};
 
 /// Fields that only label a request. Clients often generate new values each time, so a replay does not compare them.
-const LABELS: [&str; 7] = [
+const LABEL_FIELDS: [&str; 7] = [
     "client_metadata",
     "metadata",
     "prompt_cache_key",
@@ -23,7 +23,7 @@ const LABELS: [&str; 7] = [
 ];
 
 /// The field names for the output limit.
-const LIMITS: [&str; 3] = ["max_tokens", "max_completion_tokens", "max_output_tokens"];
+const LIMIT_FIELDS: [&str; 3] = ["max_tokens", "max_completion_tokens", "max_output_tokens"];
 
 /// Returns the field that holds the conversation.
 pub(crate) const fn conversation_field(api: ModelApi) -> &'static str {
@@ -51,7 +51,7 @@ pub(crate) fn read(api: ModelApi, body: &[u8], now: Timestamp) -> ParseResult<Cl
         _ => "msg_",
     };
     let mut labels = Object::default();
-    for name in LABELS {
+    for name in LABEL_FIELDS {
         if let Some(value) = fields.remove(name) {
             labels.set(name, &value);
         }
@@ -68,7 +68,7 @@ pub(crate) fn read(api: ModelApi, body: &[u8], now: Timestamp) -> ParseResult<Cl
         addressee: String::new(),
     };
     let mut limit = (!api.generates()).then_some(1);
-    for name in LIMITS {
+    for name in LIMIT_FIELDS {
         limit = fields.take::<NonZeroU32>(name)?.map(u32::from).or(limit);
     }
     let items = take_items(api, &mut fields)?;
@@ -147,7 +147,7 @@ pub fn client_items(request: &RawRequest) -> Vec<String> {
 /// inlined.
 pub(crate) fn body(request: &RawRequest) -> ParseResult<Object> {
     let fields: Object = parse_field("request", &request.fields)?;
-    let mut body = fields.overlaid(&Object::parse(&request.delivery.labels));
+    let mut body = fields.with_overrides(&Object::parse(&request.delivery.labels));
     body.remove("previous_response_id");
     let name = conversation_field(request.api);
     if request.resolved.items.is_some() || body.get(name).is_none() {
@@ -158,7 +158,7 @@ pub(crate) fn body(request: &RawRequest) -> ParseResult<Object> {
     Ok(body)
 }
 
-pub(crate) fn text_of(item: &Object) -> String {
+pub(crate) fn message_text(item: &Object) -> String {
     let parts = item.list("content");
     let texts = parts
         .iter()
@@ -175,7 +175,7 @@ pub(crate) fn prompts(request: &RawRequest) -> impl DoubleEndedIterator<Item = S
     let items = request.items.iter().map(|item| Object::parse(item));
     let prompts = items
         .filter(|item| item.text("role") == "user")
-        .map(|item| text_of(&item));
+        .map(|item| message_text(&item));
     let only = request
         .items
         .is_empty()
@@ -204,7 +204,7 @@ pub fn add_instructions(request: &mut RawRequest, text: &str) {
             object.set(name, &format!("{own}{gap}{text}"));
         } else {
             parts.push(object! { "type" => "text", "text" => text });
-            object.set(name, &raw(&parts));
+            object.set(name, &to_raw(&parts));
         }
     };
     let name = match request.api {

@@ -201,11 +201,11 @@ pub(crate) fn is_guarded(name: &str) -> bool {
 pub fn has_hidden_input(request: &RawRequest) -> bool {
     !request.resolved.guarded.is_empty()
         || request.resolved.file_bytes + request.resolved.images > 0
-        || compacts(request)
+        || may_compact(request)
 }
 
 /// Whether the provider may summarize the conversation first, which reads the prompt a second time.
-fn compacts(request: &RawRequest) -> bool {
+fn may_compact(request: &RawRequest) -> bool {
     Object::parse(&request.fields)
         .get("context_management")
         .is_some_and(|edits| edits.get().contains("compact"))
@@ -220,9 +220,9 @@ pub fn writes_long_cache(request: &RawRequest) -> bool {
 }
 
 /// Returns how many extra times the prompt may be billed, because of long cache writes and compaction.
-pub fn extra_prompt_costs(request: &RawRequest) -> u64 {
+pub fn extra_prompt_charges(request: &RawRequest) -> u64 {
     let mut texts = request.conversation().iter().chain([&request.fields]);
     let is_long =
         writes_long_cache(request) || texts.any(|json| json.contains("\"ttl\"") && json.contains("\"1h\""));
-    (1 + u64::from(is_long)) * (1 + u64::from(compacts(request))) - 1
+    (1 + u64::from(is_long)) * (1 + u64::from(may_compact(request))) - 1
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::json::Object;
 use super::output::{EventWriter, ModelOutput, ResponseAssembler};
-use super::upstream::Upstream;
+use super::upstream::UpstreamRequest;
 use super::*;
 
 use ModelApi::{Chat, Messages, Responses};
@@ -30,8 +30,8 @@ fn request(api: ModelApi, body: &str) -> RawRequest {
     request
 }
 
-fn sent(client: ModelApi, provider: ModelApi, body: &str) -> Result<Upstream, String> {
-    Upstream::new(&request(client, body), provider, BTreeMap::new())
+fn sent(client: ModelApi, provider: ModelApi, body: &str) -> Result<UpstreamRequest, String> {
+    UpstreamRequest::new(&request(client, body), provider, BTreeMap::new())
 }
 
 /// Writes a conversation in one protocol. Each text, image and id is a mark of its own, and marks are numbered in order.
@@ -166,7 +166,7 @@ fn with(api: ModelApi, more: &Value) -> String {
     };
     let body = json!({ field: [{ "role": "user", "content": "Hi" }], "tools": [tool] });
     Object::parse(&body.to_string())
-        .overlaid(&Object::parse(&more.to_string()))
+        .with_overrides(&Object::parse(&more.to_string()))
         .to_string()
 }
 
@@ -393,7 +393,7 @@ fn a_stream_reassembles_into_its_response() {
                 &json!({ "stream": true, "stream_options": { "include_usage": true } }),
             ),
         );
-        let whole = output.response(&request);
+        let whole = output.response_body(&request);
         let mut writer = EventWriter::new(&request);
         let early: String = pieces[..dice.usize(..=pieces.len())]
             .iter()

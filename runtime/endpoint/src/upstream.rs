@@ -28,7 +28,7 @@ const KNOWN_FIELDS: [&str; 12] = [
 ];
 
 /// A request in a provider's protocol, without its model, its output limit and `stream`.
-pub struct Upstream {
+pub struct UpstreamRequest {
     pub body: Object,
     /// The client's hints that were dropped from `body`.
     pub ignored: Vec<String>,
@@ -38,7 +38,7 @@ pub struct Upstream {
     pub stops: StopSequences,
 }
 
-impl Upstream {
+impl UpstreamRequest {
     /// Passes a request through if `api` is its own protocol, and otherwise translates it. `states` is the provider's
     /// earlier reasoning.
     pub fn new(request: &RawRequest, api: ModelApi, states: BTreeMap<Digest, &Value>) -> ParseResult<Self> {
@@ -54,7 +54,7 @@ impl Upstream {
         let mut has_states = false;
         if !states.is_empty() {
             let mut items = body.list(conversation_field(api));
-            has_states = references::restore(api, &mut items, states);
+            has_states = references::restore_reasoning(api, &mut items, states);
             if has_states {
                 body.set(conversation_field(api), &items);
             }
@@ -73,7 +73,7 @@ pub fn with_schema_in_prompt(request: &RawRequest) -> Option<RawRequest> {
     let mut fields = Object::parse(&request.fields);
     let paths = ["response_format", "text.format", "output_config.format"];
     let format = Object::parse(paths.into_iter().find_map(|path| fields.remove(path))?.get());
-    let format = format.object("json_schema").overlaid(&format);
+    let format = format.object("json_schema").with_overrides(&format);
     let schema = format.get("schema")?;
     let mut request = RawRequest {
         fields: fields.to_string(),

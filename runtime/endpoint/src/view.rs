@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::json::{Object, ParseResult, is_empty, parse_field};
 use crate::prompt::{
-    MessageRole, Prompt, PromptContent, PromptItem, PromptToolChoice, split_data_url, text_of,
+    MessageRole, Prompt, PromptContent, PromptItem, PromptToolChoice, join_text, split_data_url,
 };
 use crate::references::parse_arguments;
 use crate::request::body;
@@ -80,11 +80,11 @@ fn add_item(question: &mut AskRequest, item: &PromptItem, lost: &mut Option<Stri
     match item {
         PromptItem::Message(MessageRole::System, parts) => {
             let gap = if question.system.is_empty() { "" } else { "\n\n" };
-            question.system.extend([gap, &text_of(parts, "\n")]);
+            question.system.extend([gap, &join_text(parts, "\n")]);
         }
         PromptItem::Message(MessageRole::User, parts) => {
-            let text = text_of(parts, "\n");
-            let images = images_of(parts, lost);
+            let text = join_text(parts, "\n");
+            let images = collect_images(parts, lost);
             turns.push(if images.is_empty() {
                 HistoryMessage::Asked(text)
             } else {
@@ -92,8 +92,8 @@ fn add_item(question: &mut AskRequest, item: &PromptItem, lost: &mut Option<Stri
             });
         }
         PromptItem::Message(MessageRole::Assistant, parts) => match turns.last_mut() {
-            Some(HistoryMessage::Called { text, .. }) => text.push_str(&text_of(parts, "\n")),
-            _ => turns.push(HistoryMessage::Replied(text_of(parts, "\n"))),
+            Some(HistoryMessage::Called { text, .. }) => text.push_str(&join_text(parts, "\n")),
+            _ => turns.push(HistoryMessage::Replied(join_text(parts, "\n"))),
         },
         PromptItem::Call(call) => {
             let (text, mut calls) = match turns
@@ -115,18 +115,18 @@ fn add_item(question: &mut AskRequest, item: &PromptItem, lost: &mut Option<Stri
             });
         }
         PromptItem::Result(id, parts) => {
-            if !images_of(parts, lost).is_empty() {
+            if !collect_images(parts, lost).is_empty() {
                 *lost = Some("image".to_owned());
             }
             turns.push(HistoryMessage::Returned {
                 id: id.clone(),
-                text: text_of(parts, "\n"),
+                text: join_text(parts, "\n"),
             });
         }
     }
 }
 
-fn images_of(parts: &[PromptContent], lost: &mut Option<String>) -> Vec<Image> {
+fn collect_images(parts: &[PromptContent], lost: &mut Option<String>) -> Vec<Image> {
     let image = |url: &str| {
         let (kind, data) = split_data_url(url)?;
         Some(Image {

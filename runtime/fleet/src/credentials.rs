@@ -211,7 +211,7 @@ impl Credentials {
         let shown = certificates
             .first()
             .ok_or("the other node presented no certificate")?;
-        let about = self.learn(shown)?;
+        let about = self.learn_certificate(shown)?;
         if self.records().rejects(&about) {
             return Err(describe_certificate_error(&CertificateError::Revoked));
         }
@@ -362,7 +362,7 @@ impl Credentials {
     }
 
     /// Installs a renewed certificate. Blocks on disk I/O.
-    pub(crate) fn renew(&self, certificate: &[u8]) -> Result<(), String> {
+    pub(crate) fn install_renewed(&self, certificate: &[u8]) -> Result<(), String> {
         let own = self.identity();
         let read = own.authority_key.verify_certificate(certificate);
         let about = read.map_err(|error| describe_certificate_error(&error))?;
@@ -483,7 +483,7 @@ impl Signatures for Credentials {
 }
 
 impl CertificateStore for Credentials {
-    fn learn(&self, certificate: &[u8]) -> Result<CertificateInfo, String> {
+    fn learn_certificate(&self, certificate: &[u8]) -> Result<CertificateInfo, String> {
         let read = self.identity().authority_key.verify_certificate(certificate);
         let about = read.map_err(|error| describe_certificate_error(&error))?;
         self.records().add_certificate(about.clone());

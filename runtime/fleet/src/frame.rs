@@ -10,7 +10,7 @@
 
 use std::io;
 
-use anthill_contracts::ports::fleet::{PeerAnswer, PeerQuestion, ProviderNews};
+use anthill_contracts::ports::fleet::{PeerAnswer, PeerQuestion, ProviderReport};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
@@ -96,8 +96,8 @@ pub enum LinkFrame {
     },
     /// Closes the link, with the reason.
     Close(String),
-    /// The sender's current observations of model providers, at most [`ProviderNews::MODELS_MAX`].
-    Providers(Vec<ProviderNews>),
+    /// The sender's current observations of model providers, at most [`ProviderReport::MODELS_MAX`].
+    Providers(Vec<ProviderReport>),
     /// A message between the nodes of a cluster.
     Relay(Vec<u8>),
 }
@@ -186,8 +186,8 @@ impl LinkFrame {
             },
             CLOSE => Self::Close(sanitize_text(&read_body::<String>(&body)?)),
             PROVIDERS => {
-                let mut news: Vec<ProviderNews> = read_body(&body)?;
-                news.truncate(ProviderNews::MODELS_MAX);
+                let mut news: Vec<ProviderReport> = read_body(&body)?;
+                news.truncate(ProviderReport::MODELS_MAX);
                 Self::Providers(news)
             }
             _ => {

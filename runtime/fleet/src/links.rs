@@ -14,7 +14,7 @@ use anthill_contracts::knowledge::signal::FactOrigin;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::fleet::{
     FROM_NOW_ON, FleetNode, LinkState, PeerAnswer, PeerCard, PeerEvents, PeerQuestion, PeerRequestHandler,
-    ProviderNews, Signatures as _,
+    ProviderReport, Signatures as _,
 };
 use anthill_contracts::ports::transport::Transport;
 use tokio::net::{TcpListener, TcpStream};
@@ -236,15 +236,15 @@ impl Links {
     }
 
     /// Returns the reason why the fleet excludes this node, if it does.
-    pub fn exclusion(&self) -> Option<&'static str> {
+    pub fn exclusion_reason(&self) -> Option<&'static str> {
         let shared = self.shared();
-        shared.state().membership.exclusion(shared.clock.now())
+        shared.state().membership.exclusion_reason(shared.clock.now())
     }
 
     /// Sets the cluster's live nodes by number and address: links to them, and forgets departed nodes.
-    pub fn set_live(&self, nodes: &[(u64, String)]) {
+    pub fn set_live_nodes(&self, nodes: &[(u64, String)]) {
         self.shared()
-            .step(|membership, now| membership.set_live(nodes, now));
+            .step(|membership, now| membership.set_live_nodes(nodes, now));
     }
 
     /// Updates the tenants and groups that this node advertises.
@@ -254,7 +254,7 @@ impl Links {
 
     /// Sends this node's observations of model providers to every connected node. A frame that does not fit is dropped,
     /// because the observations are resent soon.
-    pub fn broadcast_provider_status(&self, news: Vec<ProviderNews>) {
+    pub fn broadcast_provider_status(&self, news: Vec<ProviderReport>) {
         let frame = LinkFrame::Providers(news);
         let state = self.shared().state();
         for node in state.membership.peer_numbers() {
@@ -546,7 +546,7 @@ impl LinksInner {
             Err(_) => self.request_renewal(&certificate).await?,
         };
         let credentials = self.credentials.clone();
-        let renewing = spawn_blocking(move || credentials.renew(&renewed)).await;
+        let renewing = spawn_blocking(move || credentials.install_renewed(&renewed)).await;
         renewing.map_err(|error| error.to_string())??;
         info!("the certificate of this node was renewed");
         self.apply_credentials();
@@ -574,7 +574,7 @@ impl LinksInner {
         let name = credentials.name();
         let certificate = credentials.certificate();
         let ends = credentials.expires_at();
-        self.step(|membership, _| membership.renew(name, certificate, ends));
+        self.step(|membership, _| membership.set_certificate(name, certificate, ends));
         for revocation in self.credentials.revocations() {
             self.step(|membership, now| membership.revoke(revocation, now));
         }
@@ -845,7 +845,7 @@ impl FrameDispatcher {
     /// Reissues a certificate, but only for the node at the other end of this link.
     fn handle_renewal(&self, certificate: &[u8]) -> Result<Vec<u8>, String> {
         let credentials = &self.shared.credentials;
-        if credentials.learn(certificate)?.node != self.node {
+        if credentials.learn_certificate(certificate)?.node != self.node {
             return Err("invalid certificate: expected the requesting node's certificate".to_owned());
         }
         credentials.reissue(certificate)

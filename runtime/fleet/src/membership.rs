@@ -84,7 +84,7 @@ pub type LinkId = u64;
 pub trait CertificateStore: Signatures {
     /// Verifies and parses a certificate. Returns an error if the fleet's authority did not sign it. The key is
     /// remembered for checking the node's signatures, even after the certificate expires.
-    fn learn(&self, certificate: &[u8]) -> Result<CertificateInfo, String>;
+    fn learn_certificate(&self, certificate: &[u8]) -> Result<CertificateInfo, String>;
 
     /// Records a revocation. Returns an error if the authority did not sign it.
     fn revoke(&self, revocation: &Revocation) -> Result<(), String>;
@@ -426,7 +426,7 @@ impl Membership {
     }
 
     /// Sets the live nodes of the cluster, with their addresses, which replace the seeds.
-    pub fn set_live(&mut self, nodes: &[(u64, String)], now: Duration) -> Vec<MembershipAction> {
+    pub fn set_live_nodes(&mut self, nodes: &[(u64, String)], now: Duration) -> Vec<MembershipAction> {
         let others = nodes
             .iter()
             .filter(|(node, _)| *node != self.local_node() && !self.is_revoked(*node));
@@ -455,7 +455,12 @@ impl Membership {
     }
 
     /// Sets this node's name, certificate and expiry time, and advertises them if the certificate has changed.
-    pub fn renew(&mut self, name: String, certificate: Vec<u8>, ends: Timestamp) -> Vec<MembershipAction> {
+    pub fn set_certificate(
+        &mut self,
+        name: String,
+        certificate: Vec<u8>,
+        ends: Timestamp,
+    ) -> Vec<MembershipAction> {
         if self.me.certificate != certificate {
             self.me.name = name;
             self.me.certificate = certificate;
@@ -521,7 +526,7 @@ impl Membership {
         me.problem = self.local_problem().map(str::to_owned);
         let mut nodes = vec![me];
         for (node, peer) in &self.peers {
-            let state = self.state_of(*node, peer);
+            let state = self.peer_link_state(*node, peer);
             let known = row(&peer.member, peer.certificate_expiry, (state, peer.since));
             let is_lacking = match known.state {
                 LinkState::Up => self.link_to(*node, LinkClass::Facts).is_none(),
@@ -538,7 +543,7 @@ impl Membership {
     }
 
     /// Returns the link state of a peer that is not revoked.
-    fn state_of(&self, node: u64, peer: &PeerState) -> LinkState {
+    fn peer_link_state(&self, node: u64, peer: &PeerState) -> LinkState {
         if self.link_to(node, LinkClass::Control).is_some() {
             LinkState::Up
         } else if self.is_copied || self.is_revoked(self.local_node()) || peer.reports_us_revoked() {
@@ -549,7 +554,7 @@ impl Membership {
     }
 
     /// Returns the reason why the fleet excludes this node, if it does. Peers being down is not such a reason.
-    pub fn exclusion(&self, wall: Timestamp) -> Option<&'static str> {
+    pub fn exclusion_reason(&self, wall: Timestamp) -> Option<&'static str> {
         if self.is_revoked(self.local_node()) {
             return Some("it was revoked; its machine can join as a new node with a different `--data-dir`");
         }
@@ -691,7 +696,7 @@ impl Membership {
             if node != by && self.has_departed(node) {
                 // Learn its key anyway: the node may just be too new to be in the live set, while its facts
                 // are already being relayed.
-                self.certificates.learn(&member.certificate)?;
+                self.certificates.learn_certificate(&member.certificate)?;
                 continue;
             }
             let before = self
@@ -709,7 +714,7 @@ impl Membership {
             if let Some(peer) = self.peers.get_mut(&node) {
                 self.is_dirty |= peer
                     .member
-                    .add_former_certificates(former, |one| self.certificates.learn(one).ok());
+                    .add_former_certificates(former, |one| self.certificates.learn_certificate(one).ok());
             }
             if is_news {
                 news.members.push(self.peers[&node].member.clone());
@@ -795,7 +800,7 @@ impl Membership {
 
     /// Verifies a member's certificate and returns its expiry time.
     fn verify_certificate(&self, member: &FleetMember) -> Result<Timestamp, String> {
-        let about = self.certificates.learn(&member.certificate)?;
+        let about = self.certificates.learn_certificate(&member.certificate)?;
         if about.node != member.card.node {
             return Err("invalid node description: the certificate is for another node".to_owned());
         }

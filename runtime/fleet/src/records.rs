@@ -145,7 +145,7 @@ impl FleetRecords {
 
     /// Returns whether a certificate must be rejected, because its node was revoked or it has been superseded.
     pub(crate) fn rejects(&self, shown: &CertificateInfo) -> bool {
-        self.is_revoked(shown.node) || self.successors(shown).next().is_some()
+        self.is_revoked(shown.node) || self.superseding_certificates(shown).next().is_some()
     }
 
     /// Returns a node's certificates that had not been superseded at time `at`.
@@ -154,12 +154,15 @@ impl FleetRecords {
         (node, at): (u64, Timestamp),
     ) -> impl Iterator<Item = &CertificateInfo> {
         let of_node = self.enrolled.iter().filter(move |one| one.node == node);
-        of_node.filter(move |one| self.successors(one).all(|later| later.issued_at() > at))
+        of_node.filter(move |one| {
+            self.superseding_certificates(one)
+                .all(|later| later.issued_at() > at)
+        })
     }
 
     /// Returns the certificates that supersede `shown`: newer ones of the same node with other tenants or
     /// groups, or with another key because the old one was lost and may be compromised.
-    fn successors(&self, shown: &CertificateInfo) -> impl Iterator<Item = &CertificateInfo> {
+    fn superseding_certificates(&self, shown: &CertificateInfo) -> impl Iterator<Item = &CertificateInfo> {
         let others = self.enrolled.iter().filter(move |one| one.node == shown.node);
         others.filter(move |one| one.begins > shown.begins && !one.has_same_grant(shown))
     }

@@ -89,7 +89,9 @@ pub(crate) fn enrol(keeper: &Credentials, node: u64, clock: Arc<dyn Clock>) -> C
         groups: &BTreeSet::new(),
     };
     let certificate = authority.issue(&subject, clock.now());
-    keeper.learn(&certificate).expect("the authority has signed it");
+    keeper
+        .learn_certificate(&certificate)
+        .expect("the authority has signed it");
     let installed = install(
         &place,
         [authority.certificate(), &certificate],

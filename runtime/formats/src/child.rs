@@ -65,7 +65,7 @@ impl Extractor for ChildExtractor {
 
 fn extract_in_child((flag, parser): (&str, Parser), path: &str, bytes: &[u8]) -> Result<ExtractedText> {
     let Some(executable) = EXECUTABLE.get() else {
-        return catching_panics(parser, path, bytes);
+        return parse_catching_panics(parser, path, bytes);
     };
     let cpu_seconds = limits::cpu_seconds_max(bytes.len());
     let mut command = Command::new(executable);
@@ -104,7 +104,7 @@ pub fn extract_if_requested(arguments: impl IntoIterator<Item = OsString>) -> Op
     })
 }
 
-fn catching_panics(parser: Parser, path: &str, bytes: &[u8]) -> Result<ExtractedText> {
+fn parse_catching_panics(parser: Parser, path: &str, bytes: &[u8]) -> Result<ExtractedText> {
     panic::catch_unwind(|| parser(path, bytes)).map_err(damaged)?
 }
 
@@ -182,7 +182,7 @@ fn serve(cpu_seconds: u64, parser: Parser) -> io::Result<()> {
     let path = String::from_utf8_lossy(&receive(&channel)?).into_owned();
     let bytes = receive(&channel)?;
     let work = move || {
-        let outcome = catching_panics(parser, &path, &bytes);
+        let outcome = parse_catching_panics(parser, &path, &bytes);
         drop(bytes);
         send(&responses, &rmp_serde::to_vec(&outcome).unwrap_or_default())
     };

@@ -15,4 +15,4 @@ mod table_writer;
 mod text;
 
 pub use child::{ChildExtractor, extract_if_requested};
-pub use table_writer::{TableWriter, unescaped};
+pub use table_writer::{TableWriter, unescape_formula};

@@ -39,11 +39,11 @@ pub(crate) fn read(
         budget,
         depth: 0,
     }
-    .mailbox(bytes)
+    .read_mailbox(bytes)
 }
 
 impl MailReader<'_> {
-    fn mailbox(&mut self, bytes: &[u8]) -> Result<ExtractedText> {
+    fn read_mailbox(&mut self, bytes: &[u8]) -> Result<ExtractedText> {
         let bytes = kind::trim_start(bytes);
         if !bytes.starts_with(b"From ") {
             return self.parse(bytes);
@@ -59,23 +59,23 @@ impl MailReader<'_> {
     }
 
     fn parse(&mut self, bytes: &[u8]) -> Result<ExtractedText> {
-        self.message(&MessageParser::new().parse(bytes).ok_or(SkipReason::Damaged)?)
+        self.read_message(&MessageParser::new().parse(bytes).ok_or(SkipReason::Damaged)?)
     }
 
-    fn message(&mut self, message: &Message) -> Result<ExtractedText> {
+    fn read_message(&mut self, message: &Message) -> Result<ExtractedText> {
         if self.depth == MESSAGE_DEPTH_MAX || message.parts.is_empty() {
             return Err(SkipReason::Damaged);
         }
         let mut text = TextBuilder::default();
-        text.locate(DocumentPart::Named("headers".to_owned()));
+        text.set_location(DocumentPart::Named("headers".to_owned()));
         write_headers(message, &mut text)?;
         self.depth += 1;
-        let outcome = self.part(message, message.root_part(), 0, &mut text);
+        let outcome = self.read_part(message, message.root_part(), 0, &mut text);
         self.depth -= 1;
         outcome.and_then(|()| text.finish(SkipReason::Empty))
     }
 
-    fn part(
+    fn read_part(
         &mut self,
         message: &Message,
         part: &MessagePart,
@@ -93,20 +93,20 @@ impl MailReader<'_> {
                     text,
                     "The",
                     name.as_deref().unwrap_or("forwarded message"),
-                    self.message(inner),
+                    self.read_message(inner),
                 );
             }
-            _ => return self.leaf(message, part, name, text),
+            _ => return self.read_leaf_part(message, part, name, text),
         };
         if media_type != "multipart/alternative" {
             return children
                 .into_iter()
-                .try_for_each(|child| self.part(message, child, depth + 1, text));
+                .try_for_each(|child| self.read_part(message, child, depth + 1, text));
         }
         let mut best = ExtractedText::default();
         for child in children.filter(|child| !child.is_content_type("text", "calendar")) {
             let mut version = TextBuilder::default();
-            self.part(message, child, depth + 1, &mut version)?;
+            self.read_part(message, child, depth + 1, &mut version)?;
             let version = version.finish(SkipReason::Empty).unwrap_or_default();
             if is_richer(&version, &best) {
                 best = version;
@@ -115,7 +115,7 @@ impl MailReader<'_> {
         text.embed("", &best)
     }
 
-    fn leaf(
+    fn read_leaf_part(
         &mut self,
         message: &Message,
         part: &MessagePart,
@@ -143,7 +143,7 @@ impl MailReader<'_> {
             return text.embed("", &self.parse(&transfer::signed_content(&bytes)?)?);
         }
         if name.is_none() && !is_attachment && media_type.starts_with("text/") {
-            text.locate(DocumentPart::Named("body".to_owned()));
+            text.set_location(DocumentPart::Named("body".to_owned()));
             return write_text(part, "", &bytes, text);
         }
         if name.is_none() && !is_attachment && part.content_location().is_some() {
@@ -152,7 +152,7 @@ impl MailReader<'_> {
         }
         let name = name.unwrap_or_else(|| "attachment".to_owned());
         let outcome = match DocumentFormat::detect(&name, &bytes) {
-            Some(DocumentFormat::Mail) => self.mailbox(&bytes),
+            Some(DocumentFormat::Mail) => self.read_mailbox(&bytes),
             Some(kind) => (self.read_document)(kind, &name, &bytes, self.budget),
             None if kind::is_binary(&bytes) && !media_type.starts_with("text/") => Err(SkipReason::Binary),
             None => {
@@ -169,7 +169,7 @@ fn embed(text: &mut TextBuilder, noun: &str, name: &str, outcome: Result<Extract
     match outcome {
         Ok(inner) => text.embed(name, &inner),
         Err(reason) => {
-            text.locate(DocumentPart::Named(name.to_owned()));
+            text.set_location(DocumentPart::Named(name.to_owned()));
             text.note_unread(&format!("{noun} {}", name.trim_start_matches("message ")), reason)
         }
     }
@@ -207,7 +207,7 @@ fn write_headers(message: &Message, text: &mut TextBuilder) -> Result<()> {
             _ => one_line(&parsed),
         }
     };
-    text.heading(
+    text.write_heading(
         1,
         &repaired(HeaderName::Subject, message.subject().unwrap_or("").to_owned()),
     )?;
@@ -216,9 +216,9 @@ fn write_headers(message: &Message, text: &mut TextBuilder) -> Result<()> {
         .filter(|date| date.is_valid())
         .map(mail_parser::DateTime::to_rfc822);
     let fields = [
-        (HeaderName::From, message.from().map(addresses)),
-        (HeaderName::To, message.to().map(addresses)),
-        (HeaderName::Cc, message.cc().map(addresses)),
+        (HeaderName::From, message.from().map(format_addresses)),
+        (HeaderName::To, message.to().map(format_addresses)),
+        (HeaderName::Cc, message.cc().map(format_addresses)),
         (HeaderName::Date, date),
         // Repeat the subject, because a program that reads only the passages does not see headings.
         (HeaderName::Subject, message.subject().map(str::to_owned)),
@@ -226,10 +226,10 @@ fn write_headers(message: &Message, text: &mut TextBuilder) -> Result<()> {
     let line = |(name, value): (HeaderName, Option<String>)| {
         Some(format!("{}: {}", name.as_static_str(), repaired(name, value?)))
     };
-    text.paragraph(&fields.into_iter().filter_map(line).collect::<Vec<_>>().join("\n"))
+    text.write_paragraph(&fields.into_iter().filter_map(line).collect::<Vec<_>>().join("\n"))
 }
 
-fn addresses(list: &Address) -> String {
+fn format_addresses(list: &Address) -> String {
     let all = list.iter().map(|it| match (it.name(), it.address()) {
         (Some(name), Some(address)) => format!("{name} <{address}>"),
         (name, address) => name.or(address).unwrap_or("").to_owned(),
@@ -244,7 +244,7 @@ fn write_text(part: &MessagePart, name: &str, bytes: &[u8], text: &mut TextBuild
     let extension = kind::extension(name);
     if media_type.contains("html") || ["html", "htm"].contains(&extension.as_str()) {
         let label = parameter("charset").or_else(|| charset::declared_in_html(bytes));
-        return text.blocks(&html::blocks(&charset::decode(bytes, label))?);
+        return text.write_blocks(&html::extract_blocks(&charset::decode(bytes, label))?);
     }
     let content = charset::decode(bytes, parameter("charset"));
     if content.trim_start().starts_with("-----BEGIN PGP MESSAGE-----") {
@@ -255,7 +255,7 @@ fn write_text(part: &MessagePart, name: &str, bytes: &[u8], text: &mut TextBuild
         plain::write_separated(&content, text)
     } else if is_set("format", "flowed") {
         plain::write(
-            &plain::unflowed(&content, if is_set("delsp", "yes") { "" } else { " " }),
+            &plain::unflow(&content, if is_set("delsp", "yes") { "" } else { " " }),
             text,
         )
     } else {

@@ -44,7 +44,7 @@ pub(crate) fn read_package(path: &str, bytes: &[u8], budget: &mut ByteBudget) ->
             SkipReason::Binary
         });
     };
-    let source = package.text(main)?;
+    let source = package.read_xml(main)?;
     match xml::root_name(&source)?.as_str() {
         "document" => docx::read(&mut package, main, &source, budget),
         "presentation" => pptx::read(&mut package, main, &source, budget),

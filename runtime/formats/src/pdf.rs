@@ -42,8 +42,8 @@ pub(crate) fn read(bytes: &[u8], budget: &mut ByteBudget) -> Result<ExtractedTex
     // The skip reason to return; `None` once a page has text.
     let mut failure = Some(SkipReason::Empty);
     for (page, number) in file::pages(&document).into_iter().zip(1..) {
-        let run = AssertUnwindSafe(|| interpreter.page(page.ok_or(SkipReason::Damaged)?));
-        text.locate(DocumentPart::Page(number));
+        let run = AssertUnwindSafe(|| interpreter.read_page(page.ok_or(SkipReason::Damaged)?));
+        text.set_location(DocumentPart::Page(number));
         let problem = match panic::catch_unwind(run).map_err(damaged).flatten() {
             Err(SkipReason::Damaged) => Some(SkipReason::Damaged),
             Err(other) => return Err(other),

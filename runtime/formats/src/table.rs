@@ -22,7 +22,7 @@ pub(crate) type Row = Vec<Option<String>>;
 
 /// Returns a table's titles, the table, and the tables nested in it. A table with a single row or column is treated as
 /// layout and flattened. `marks_header` is true if the file marks the first row as a header.
-pub(crate) fn blocks(
+pub(crate) fn to_blocks(
     cells: Vec<Vec<SourceCell>>,
     marks_header: bool,
     budget: &mut ByteBudget,
@@ -36,7 +36,7 @@ pub(crate) fn blocks(
         let mut row = Row::new();
         for (column, cell) in cells.into_iter().enumerate() {
             let text = match cell {
-                SourceCell::Content(blocks) => Some(text_of(blocks, &mut nested)),
+                SourceCell::Content(blocks) => Some(blocks_to_text(blocks, &mut nested)),
                 SourceCell::Left => None,
                 // Repeat the text, so that each row is self-contained.
                 SourceCell::Above => rows
@@ -59,11 +59,11 @@ pub(crate) fn blocks(
         .map(TextBlock::Paragraph)
         .collect();
     if let [upper, lower, _, ..] = &rows[..]
-        && let Some(header) = joined_header(upper, lower)
+        && let Some(header) = join_header_rows(upper, lower)
     {
         rows.splice(..2, [header]);
     }
-    let rows: Vec<Vec<String>> = rows.into_iter().map(texts).collect();
+    let rows: Vec<Vec<String>> = rows.into_iter().map(cell_texts).collect();
     if !marks_header && starts_with_data(&rows) {
         blocks.extend(rows.iter().map(|row| TextBlock::Paragraph(row.join(" | "))));
     } else {
@@ -138,12 +138,12 @@ pub(crate) fn flatten(cells: Vec<Vec<SourceCell>>) -> Vec<TextBlock> {
     all
 }
 
-pub(crate) fn texts(row: Row) -> Vec<String> {
+pub(crate) fn cell_texts(row: Row) -> Vec<String> {
     row.into_iter().map(Option::unwrap_or_default).collect()
 }
 
 /// Joins a header of two rows, such as `Price` across `net` and `gross`. Returns `None` if the lower row is data.
-pub(crate) fn joined_header(upper: &Row, lower: &Row) -> Option<Row> {
+pub(crate) fn join_header_rows(upper: &Row, lower: &Row) -> Option<Row> {
     let mut header = Row::new();
     let mut group = "";
     let mut has_group = false;
@@ -175,7 +175,7 @@ pub(crate) fn joined_header(upper: &Row, lower: &Row) -> Option<Row> {
     (has_group && (has_single || !has_number)).then_some(header)
 }
 
-fn text_of(blocks: Vec<TextBlock>, nested: &mut Vec<TextBlock>) -> String {
+fn blocks_to_text(blocks: Vec<TextBlock>, nested: &mut Vec<TextBlock>) -> String {
     let mut texts = Vec::new();
     for block in blocks {
         match block {

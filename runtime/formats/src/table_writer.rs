@@ -4,7 +4,7 @@
 use std::error::Error;
 
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::table::{TableCell, TableFormat, TableHeader, invalid};
+use anthill_contracts::job::table::{TableCell, TableFormat, TableHeader, invalid_table};
 use rust_xlsxwriter::{Format, Workbook};
 
 /// The number of digits that a spreadsheet keeps.
@@ -59,7 +59,7 @@ impl TableWriter {
 
     pub fn push(&mut self, cells: &[TableCell]) -> Result<(), UserError> {
         self.write(cells).map_err(|error| {
-            invalid(format!(
+            invalid_table(format!(
                 "row {} needs another format than {}: {error}",
                 self.rows,
                 self.format.as_str()
@@ -140,10 +140,10 @@ impl TableWriter {
         match self.file {
             TableFile::Separated(_) | TableFile::Lines => Ok(self.bytes),
             TableFile::Workbook(mut workbook) => {
-                let created = rust_xlsxwriter::ExcelDateTime::from_ymd(2000, 1, 1).map_err(invalid)?;
+                let created = rust_xlsxwriter::ExcelDateTime::from_ymd(2000, 1, 1).map_err(invalid_table)?;
                 workbook
                     .set_properties(&rust_xlsxwriter::DocProperties::new().set_creation_datetime(&created));
-                workbook.save_to_buffer().map_err(invalid)
+                workbook.save_to_buffer().map_err(invalid_table)
             }
         }
     }
@@ -161,7 +161,7 @@ fn is_formula(text: &str) -> bool {
 }
 
 /// Returns a cell's text without the apostrophe that escapes a formula.
-pub fn unescaped(text: &str) -> &str {
+pub fn unescape_formula(text: &str) -> &str {
     text.strip_prefix('\'')
         .filter(|rest| is_formula(rest))
         .unwrap_or(text)

@@ -25,32 +25,32 @@ pub(crate) struct TextBuilder {
 
 impl TextBuilder {
     /// Sets the location of the next text that is written. A part without text gets no location.
-    pub(crate) fn locate(&mut self, part: DocumentPart) {
+    pub(crate) fn set_location(&mut self, part: DocumentPart) {
         self.part = Some(part);
     }
 
-    pub(crate) fn blocks(&mut self, blocks: &[TextBlock]) -> Result<()> {
+    pub(crate) fn write_blocks(&mut self, blocks: &[TextBlock]) -> Result<()> {
         blocks.iter().try_for_each(|block| match block {
-            TextBlock::Heading(level, text) => self.heading(*level, text),
-            TextBlock::Paragraph(text) => self.paragraph(text),
+            TextBlock::Heading(level, text) => self.write_heading(*level, text),
+            TextBlock::Paragraph(text) => self.write_paragraph(text),
             TextBlock::Table(rows) => {
                 self.start_table();
-                rows.iter().try_for_each(|row| self.row(row))
+                rows.iter().try_for_each(|row| self.write_row(row))
             }
         })
     }
 
-    pub(crate) fn heading(&mut self, level: usize, text: &str) -> Result<()> {
+    pub(crate) fn write_heading(&mut self, level: usize, text: &str) -> Result<()> {
         let marks = &"###### "[6 - level.clamp(1, 6)..];
-        self.block(marks, &one_line(text))
+        self.write_block(marks, &one_line(text))
     }
 
     /// Writes a paragraph. It keeps its line breaks, and an empty line starts another paragraph.
-    pub(crate) fn paragraph(&mut self, text: &str) -> Result<()> {
+    pub(crate) fn write_paragraph(&mut self, text: &str) -> Result<()> {
         let lines: Vec<String> = text.lines().map(one_line).collect();
         lines.split(String::is_empty).try_for_each(|lines| {
             let text = lines.join("\n");
-            self.block(if text.starts_with(['#', '|']) { " " } else { "" }, &text)
+            self.write_block(if text.starts_with(['#', '|']) { " " } else { "" }, &text)
         })
     }
 
@@ -65,7 +65,7 @@ impl TextBuilder {
     }
 
     /// Writes a row without its trailing empty cells. An empty row is omitted.
-    pub(crate) fn row(&mut self, cells: &[String]) -> Result<()> {
+    pub(crate) fn write_row(&mut self, cells: &[String]) -> Result<()> {
         let cells: Vec<String> = cells.iter().map(|cell| cell_text(cell)).collect();
         let Some(last) = cells.iter().rposition(|cell| !cell.is_empty()) else {
             return Ok(());
@@ -77,13 +77,13 @@ impl TextBuilder {
 
     /// Writes a note that a part of the document is missing from the text.
     pub(crate) fn note_unread(&mut self, what: &str, reason: SkipReason) -> Result<()> {
-        self.paragraph(&unread_note(what, reason))
+        self.write_paragraph(&unread_note(what, reason))
     }
 
     /// Appends an embedded document, whose parts become `NAME, page 3` and the like.
     pub(crate) fn embed(&mut self, name: &str, inner: &ExtractedText) -> Result<()> {
         self.is_in_table = false;
-        self.locate(DocumentPart::Named(name.to_owned()));
+        self.set_location(DocumentPart::Named(name.to_owned()));
         self.push("\n\n", "", &inner.text)?;
         let base = (self.extracted.text.len() - inner.text.len()) as u64;
         let ends = inner.locations.iter().skip(1).map(|next| next.start);
@@ -118,7 +118,7 @@ impl TextBuilder {
         Ok(self.extracted)
     }
 
-    fn block(&mut self, prefix: &str, text: &str) -> Result<()> {
+    fn write_block(&mut self, prefix: &str, text: &str) -> Result<()> {
         self.is_in_table = false;
         self.push("\n\n", prefix, text)
     }
@@ -186,7 +186,7 @@ pub(crate) fn one_line(text: &str) -> String {
 
 /// Converts the digits of a superscript to their superscript forms, so that an exponent or a footnote mark
 /// does not merge with the number before it.
-pub(crate) fn raised(text: &str) -> String {
+pub(crate) fn to_superscript(text: &str) -> String {
     if text.contains(char::is_alphabetic) {
         return text.to_owned();
     }

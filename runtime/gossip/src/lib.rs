@@ -30,7 +30,7 @@ use anthill_signals::facts::codec::FactDecodeError;
 use anthill_signals::facts::exchange::{FactExchange, MergeReport};
 use anthill_signals::facts::fact::{Fact, ScopeId};
 use anthill_signals::facts::replica::{
-    Delta, EntryKey, OriginStream, Proof, Replica, VersionSpan, VersionVector, encoded_bytes,
+    Delta, EntryKey, OriginStream, Proof, Replica, VersionSpan, VersionVector, encoded_size_bound,
 };
 use anthill_signals::facts::writer::{seq_at_start, writes_between};
 
@@ -452,7 +452,7 @@ impl Gossip {
             return None;
         }
         let signal = replica.signal(key.signal)?;
-        if ScopeId::of(&signal.scope) != key.scope {
+        if ScopeId::from_path(&signal.scope) != key.scope {
             return None;
         }
         let proposed = replica.fact(EntryKey::Signal(signal.id, signal.author));
@@ -507,7 +507,7 @@ impl Gossip {
                 self.stats.replies_received += 1;
                 self.replies_this_round += 1;
                 let was_unread = self.push_missing(replica, &peer, &mine, theirs, &mut output);
-                let news: usize = output.new_facts.iter().map(encoded_bytes).sum();
+                let news: usize = output.new_facts.iter().map(encoded_size_bound).sum();
                 // Pull again at once if the reply was large, and so probably truncated, or if the peer could
                 // not decode our versions and sent nothing. With one pull per round, a joining node would
                 // take minutes to catch up.
@@ -888,7 +888,8 @@ impl Gossip {
             // Never write as a tenant that this node does not serve, or its peers would send it all of that tenant's
             // facts.
             let tenant = own.get(&origin.tenant).or_else(|| own.first());
-            let Some(tomb) = tenant.and_then(|tenant| exchange.convict(*origin, *tenant, now)) else {
+            let Some(tomb) = tenant.and_then(|tenant| exchange.revoke_equivocator(*origin, *tenant, now))
+            else {
                 continue;
             };
             if let (Some(signer), Some(contradiction)) = (&self.signer, contradictions.get(origin)) {
@@ -899,7 +900,7 @@ impl Gossip {
     }
 
     fn try_charge_rate_limit(&mut self, fact: &Fact) -> bool {
-        let bytes = encoded_bytes(fact);
+        let bytes = encoded_size_bound(fact);
         let left = self
             .allowance
             .entry(fact.origin())

@@ -10,7 +10,7 @@
 use anthill_contracts::knowledge::signal::FactOrigin;
 use anthill_signals::facts::codec::bytes::{ByteReader, put_count, put_origin, put_varint};
 use anthill_signals::facts::codec::{
-    BatchEncoder, DecodedBatch, FactDecodeError, VERSION, VERSION_END, unpack,
+    BatchEncoder, DecodedBatch, FactDecodeError, VERSION, VERSION_END, decode_batch,
 };
 use anthill_signals::facts::fact::Fact;
 use anthill_signals::facts::replica::{OriginStream, VersionSpan, VersionVector};
@@ -273,7 +273,7 @@ impl<'a> MessageReader<'a> {
             spans.push(read_span(&mut from, common)?);
         }
         let batch = match self.facts {
-            Some(bytes) => unpack(bytes, &origins(common))?,
+            Some(bytes) => decode_batch(bytes, &origins(common))?,
             None => DecodedBatch::default(),
         };
         let proofs = read_proofs(self.proofs.unwrap_or_default())?;

@@ -44,10 +44,10 @@ const TREE_ROUNDS: u64 = 3;
 
 /// Returns the hash that identifies a fact's entry in repair messages.
 pub(super) fn key_hash(fact: &Fact) -> u64 {
-    hashes(fact).0
+    key_and_row_hashes(fact).0
 }
 
-fn hashes(fact: &Fact) -> (u64, u64) {
+fn key_and_row_hashes(fact: &Fact) -> (u64, u64) {
     let (key, value) = encode_row(fact);
     let first = |hash: blake3::Hash| {
         let (first, _) = hash
@@ -71,13 +71,13 @@ fn range(prefix: u64, depth: u8) -> (u64, u64) {
     (prefix, prefix | ((1 << free) - 1))
 }
 
-fn child(prefix: u64, depth: u8, place: u64) -> u64 {
+fn child_prefix(prefix: u64, depth: u8, place: u64) -> u64 {
     prefix | (place << (60 - 4 * u32::from(depth)))
 }
 
 impl RangeHashTree {
     pub(super) fn from_facts(facts: impl Iterator<Item = Fact>) -> Self {
-        let mut entries: Vec<(u64, u64)> = facts.map(|fact| hashes(&fact)).collect();
+        let mut entries: Vec<(u64, u64)> = facts.map(|fact| key_and_row_hashes(&fact)).collect();
         entries.sort_unstable();
         Self(entries)
     }
@@ -101,7 +101,7 @@ impl RangeHashTree {
         out.push(depth);
         out.extend_from_slice(&prefix.to_be_bytes());
         for place in 0..16 {
-            let hash = self.hash(child(prefix, depth, place), depth + 1);
+            let hash = self.hash(child_prefix(prefix, depth, place), depth + 1);
             out.extend_from_slice(&hash.to_be_bytes());
         }
     }
@@ -154,7 +154,7 @@ impl RangeHashTree {
         let tree = self;
         for place in 0..16 {
             let theirs = u64::from_be_bytes(from.array()?);
-            let below = child(prefix, depth, place);
+            let below = child_prefix(prefix, depth, place);
             let depth = depth + 1;
             let differs = tree.hash(below, depth) != theirs;
             if !differs || findings.ranges >= RANGES_MAX || findings.listed_entries >= ENTRIES_MAX {

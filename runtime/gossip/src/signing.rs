@@ -341,7 +341,7 @@ pub fn sign(signatures: &dyn Signatures, fact: &Fact) -> [u8; 64] {
 
 /// Returns the earliest time at which a fact can have been written.
 fn written_at(fact: &Fact) -> Timestamp {
-    Timestamp(stamped_at(fact.stamp()).max(fact.at()))
+    Timestamp(stamped_at(fact.stamp()).max(fact.time_ms()))
 }
 
 /// Returns whether a fact affects only the given tenants.
@@ -391,7 +391,7 @@ const fn accused_origin(fact: &Fact) -> Option<FactOrigin> {
 
 /// Returns the signed hash of the fact stored under `seq`, or `None` if there is no such fact or it has no signature.
 fn stored_hash(replica: &Replica, stream: OriginStream, seq: u64) -> Option<SignedHash> {
-    let held = replica.written_at(stream, seq)?;
+    let held = replica.fact_at_seq(stream, seq)?;
     Some(SignedHash {
         hash: hash_fact(&held),
         signature: *replica.proof(&held)?.first_chunk::<64>()?,

@@ -27,7 +27,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use self::connection::{McpConnection, fingerprint};
-use self::sessions::{McpSession, NextCall, unsent};
+use self::sessions::{McpSession, NextCall, not_sent_outcome};
 
 mod address;
 mod call_response;
@@ -45,7 +45,7 @@ mod revision;
 mod sessions;
 
 pub use login::PendingLogin;
-pub use oauth::OpenControl;
+pub use oauth::OpenControlStore;
 pub use packages::Package;
 
 /// The time after which an unused connection is closed.
@@ -59,7 +59,7 @@ const CONNECTIONS_MAX: usize = 128;
 
 /// The dependencies of the MCP client.
 #[derive(Clone)]
-pub struct Ports {
+pub struct ClientDependencies {
     /// Starts stdio servers in the sandbox.
     pub programs: Arc<dyn Programs>,
     /// Resolves the variables in server definitions.
@@ -71,7 +71,7 @@ pub struct Ports {
     /// The directory of installed packages.
     pub packages: PathBuf,
     /// Opens the store of OAuth tokens.
-    pub control: OpenControl,
+    pub control: OpenControlStore,
 }
 
 /// The connection to one server, and its session state.
@@ -99,7 +99,7 @@ type Slots = Mutex<HashMap<SlotKey, Arc<Slot>>>;
 
 /// A node's MCP client, which pools its connections to servers.
 pub struct Client {
-    ports: Ports,
+    ports: ClientDependencies,
     slots: Arc<Slots>,
     closers: Mutex<JoinSet<()>>,
     /// The store of the jobs that call tools.
@@ -108,7 +108,7 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn new(ports: Ports) -> Self {
+    pub fn new(ports: ClientDependencies) -> Self {
         Self {
             ports,
             slots: Arc::default(),
@@ -222,7 +222,7 @@ impl Client {
         slot.used_at = self.clock.mono();
         self.drop_if_stale(&mut slot, context, &call.server)
             .await
-            .map_err(unsent)?;
+            .map_err(not_sent_outcome)?;
         let mut found = None;
         if let Some(known) = slot.connection.clone() {
             match known.tools(is_write).await {
@@ -257,7 +257,7 @@ impl Client {
                 Some(store) => Some(
                     McpSession::open(store, context, &call.server)
                         .await
-                        .map_err(unsent)?,
+                        .map_err(not_sent_outcome)?,
                 ),
                 None => None,
             };
@@ -387,3 +387,7 @@ async fn close_when_unused(
         }
     }
 }
+
+// Former names, for backward compatibility.
+#[doc(hidden)]
+pub use self::{ClientDependencies as Ports, OpenControlStore as OpenControl};

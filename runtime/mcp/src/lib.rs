@@ -33,11 +33,12 @@ const INSTRUCTIONS: &str = "Call `recall` before a task. Its lessons are advice 
 const ORIGINS: [&str; 3] = ["http://localhost:*", "http://127.0.0.1:*", "http://[::1]:*"];
 
 /// Opens the caller's services for one tool call.
-pub type Connect = Arc<dyn Fn() -> BoxFuture<'static, Result<CallerServices, UserError>> + Send + Sync>;
+pub type ConnectServices =
+    Arc<dyn Fn() -> BoxFuture<'static, Result<CallerServices, UserError>> + Send + Sync>;
 
 /// The base against which relative paths in a submitted job are resolved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Paths {
+pub enum PathBase {
     /// The working directory of this process, if the path exists there.
     Local,
     /// The directories and bundles that the daemon lists.
@@ -46,8 +47,8 @@ pub enum Paths {
 
 #[derive(Clone)]
 struct McpServerHandler {
-    connect: Connect,
-    paths: Paths,
+    connect: ConnectServices,
+    paths: PathBase,
 }
 
 impl ServerHandler for McpServerHandler {
@@ -90,7 +91,7 @@ impl ServerHandler for McpServerHandler {
 }
 
 /// Serves one client on standard input and output, until it closes the input.
-pub async fn serve_stdio(connect: Connect, paths: Paths) -> Result<(), UserError> {
+pub async fn serve_stdio(connect: ConnectServices, paths: PathBase) -> Result<(), UserError> {
     match (McpServerHandler { connect, paths })
         .serve(rmcp::transport::stdio())
         .await
@@ -111,7 +112,7 @@ pub async fn serve_stdio(connect: Connect, paths: Paths) -> Result<(), UserError
 pub fn respond(services: CallerServices, request: Request) -> BoxFuture<'static, Response> {
     let server = McpServerHandler {
         connect: Arc::new(move || Box::pin(ready(Ok(services.clone())))),
-        paths: Paths::Listed,
+        paths: PathBase::Listed,
     };
     // Any `Host` is accepted, because a page that uses DNS rebinding to reach this address has no API key.
     let config = StreamableHttpServerConfig::default()
@@ -123,3 +124,7 @@ pub fn respond(services: CallerServices, request: Request) -> BoxFuture<'static,
     let service = StreamableHttpService::new(move || Ok(server.clone()), sessions, config);
     Box::pin(async move { service.handle(request).await.map(Body::new) })
 }
+
+// Former names, for backward compatibility.
+#[doc(hidden)]
+pub use self::{ConnectServices as Connect, PathBase as Paths};

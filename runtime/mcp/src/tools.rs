@@ -15,7 +15,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::Paths;
+use crate::PathBase;
 
 /// Maximum number of bytes of a job's result that a call returns.
 const RESULT_BYTES_MAX: usize = 256 * 1024;
@@ -99,7 +99,7 @@ pub(crate) async fn call(
     colony: &CallerServices,
     name: &str,
     arguments: Value,
-    paths: Paths,
+    paths: PathBase,
 ) -> Result<Value, UserError> {
     if arguments.get(EVIDENCE).is_some() {
         return Err(invalid("the class of evidence follows from the API key"));
@@ -109,17 +109,17 @@ pub(crate) async fn call(
         "outcome" => json!(colony.teaching.outcome(parse(arguments)?).await?),
         "propose" => json!(colony.teaching.propose(parse(arguments)?).await?),
         "submit_job" => {
-            let submission = submission(parse(arguments)?, paths)?;
+            let submission = build_submission(parse(arguments)?, paths)?;
             json!({ "job_id": colony.control.submit(submission).await? })
         }
         "job_status" => json!(colony.jobs.show(parse::<Job>(arguments)?.job_id).await?),
-        _ => result(colony, parse::<Job>(arguments)?.job_id).await?,
+        _ => job_result(colony, parse::<Job>(arguments)?.job_id).await?,
     })
 }
 
-fn submission(job: NewJob, paths: Paths) -> Result<Submission, UserError> {
+fn build_submission(job: NewJob, paths: PathBase) -> Result<Submission, UserError> {
     let place = |path: &Path| match std::path::absolute(path) {
-        Ok(local) if paths == Paths::Local && local.exists() => local,
+        Ok(local) if paths == PathBase::Local && local.exists() => local,
         _ => path.to_owned(),
     };
     let inputs = job
@@ -145,7 +145,7 @@ fn submission(job: NewJob, paths: Paths) -> Result<Submission, UserError> {
     })
 }
 
-async fn result(services: &CallerServices, job_id: JobId) -> Result<Value, UserError> {
+async fn job_result(services: &CallerServices, job_id: JobId) -> Result<Value, UserError> {
     let job = services.jobs.show(job_id).await?.row;
     let Some(output) = job.output else {
         return Ok(json!({ "status": job.status, "detail": job.detail, "result": null }));

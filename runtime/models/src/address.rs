@@ -14,7 +14,7 @@ fn parse(address: &str) -> Option<Url> {
     Url::parse(&format!("any://{address}")).ok()
 }
 
-fn ip_of(url: &Url) -> Option<IpAddr> {
+fn host_ip(url: &Url) -> Option<IpAddr> {
     url.host_str()?.trim_matches(['[', ']']).parse().ok()
 }
 
@@ -32,7 +32,7 @@ pub fn is_local(address: &str) -> bool {
 /// Whether `url` looks like a hosted provider's: a public domain name and a standard port.
 pub(crate) fn is_hosted(url: &Url) -> bool {
     let domain = url.host_str().and_then(|host| host.rsplit_once('.'));
-    ip_of(url).is_none()
+    host_ip(url).is_none()
         && matches!(url.port(), None | Some(443))
         && domain.is_some_and(|(_, top)| !PRIVATE_DOMAINS.contains(&top))
 }
@@ -40,7 +40,7 @@ pub(crate) fn is_hosted(url: &Url) -> bool {
 /// Whether `url` points at `address`. An address without a port matches any port, because older SDKs omit it.
 pub(crate) fn matches(address: &str, url: &Url) -> bool {
     let is_loopback =
-        |url: &Url| url.host_str() == Some("localhost") || ip_of(url).is_some_and(|ip| ip.is_loopback());
+        |url: &Url| url.host_str() == Some("localhost") || host_ip(url).is_some_and(|ip| ip.is_loopback());
     parse(address).is_some_and(|own| {
         (own.host_str() == url.host_str() || is_loopback(&own) && is_loopback(url))
             && own

@@ -46,7 +46,7 @@ impl Catalog {
         self.0.write().unwrap_or_else(PoisonError::into_inner).config = config.clone();
     }
 
-    pub(crate) fn import(&self, table: Option<PriceTable>) {
+    pub(crate) fn set_imported_table(&self, table: Option<PriceTable>) {
         self.0.write().unwrap_or_else(PoisonError::into_inner).imported = table;
     }
 

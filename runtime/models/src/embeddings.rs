@@ -271,7 +271,7 @@ impl Embeddings {
             if !failure.is_retryable() || *attempts > server.config.retries_max {
                 return Err(failure.into_error(provider, &self.config.model, *attempts));
             }
-            let wait = server.backoff.wait(*attempts, failure.retry_after());
+            let wait = server.backoff.delay(*attempts, failure.retry_after());
             tracing::debug!(
                 provider = %provider,
                 attempt = *attempts,

@@ -16,7 +16,7 @@ const BYTES_PER_TOKEN_TYPICAL: u64 = 4;
 const HIDDEN_TOKENS_PER_SECOND_MAX: u32 = 1000;
 const TOKENS_PER_MESSAGE: u64 = 16;
 /// Prompts shorter than this fit in every context window.
-const TRUNCATED_BYTES_MIN: u64 = 8 * 1024;
+const TRUNCATION_CHECK_BYTES_MIN: u64 = 8 * 1024;
 /// The first code point of the CJK blocks.
 const CJK_START: char = '\u{2e80}';
 
@@ -26,11 +26,11 @@ const TOKENS_PER_IMAGE_TYPICAL: u64 = 1_500;
 
 /// Returns the maximum cost of `request`. The request also counts as one step of the budget.
 pub(crate) fn worst_case(request: &ModelRequest, price: Option<Price>) -> WorstCase {
-    worst_case_at(request, request.answer_tokens_max, price)
+    worst_case_with_limit(request, request.answer_tokens_max, price)
 }
 
 /// Like [`worst_case`], but with `limit` as the output limit.
-pub(crate) fn worst_case_at(request: &ModelRequest, limit: u32, price: Option<Price>) -> WorstCase {
+pub(crate) fn worst_case_with_limit(request: &ModelRequest, limit: u32, price: Option<Price>) -> WorstCase {
     let tokens_in = prompt_tokens_max(request);
     let rates = price.unwrap_or_default().max_rates(tokens_in);
     let at = |limit: u32| Amount {
@@ -60,26 +60,26 @@ pub(crate) fn cost(usage: &Usage, price: Option<Price>) -> Amount {
 
 /// Returns an upper bound on the prompt's token count.
 pub(crate) fn prompt_tokens_max(request: &ModelRequest) -> u64 {
-    let messages = count(request.turns()) + 1;
+    let messages = to_u64(request.turns()) + 1;
     // A file's token count cannot be derived from its size. It is usually below this estimate, and any overrun is
     // charged.
     let files = request
         .raw
         .as_ref()
-        .map_or(0, |raw| count(raw.resolved.file_bytes));
+        .map_or(0, |raw| to_u64(raw.resolved.file_bytes));
     (prompt_bytes(request) + files).div_ceil(BYTES_PER_TOKEN_MIN)
         + TOKENS_PER_MESSAGE * messages
-        + TOKENS_PER_IMAGE_MAX * images(request)
+        + TOKENS_PER_IMAGE_MAX * image_count(request)
 }
 
 /// Estimates the prompt's token count, for providers that do not report one.
 pub(crate) fn prompt_tokens_typical(request: &ModelRequest) -> u64 {
-    prompt_bytes(request).div_ceil(BYTES_PER_TOKEN_TYPICAL) + TOKENS_PER_IMAGE_TYPICAL * images(request)
+    prompt_bytes(request).div_ceil(BYTES_PER_TOKEN_TYPICAL) + TOKENS_PER_IMAGE_TYPICAL * image_count(request)
 }
 
 /// Returns an upper bound on the output tokens of an attempt, given its visible output and its duration. The duration
 /// bounds hidden reasoning.
-pub(crate) fn produced_tokens_max(shown_bytes: u64, lasted: Duration) -> u64 {
+pub(crate) fn output_tokens_max(shown_bytes: u64, lasted: Duration) -> u64 {
     let hidden = (lasted * HIDDEN_TOKENS_PER_SECOND_MAX).as_secs();
     shown_bytes.div_ceil(BYTES_PER_TOKEN_MIN) + hidden + 1
 }
@@ -105,7 +105,7 @@ pub(crate) fn is_truncated(request: &ModelRequest, tokens_in: u64) -> bool {
     } else {
         8
     };
-    let plausible = (tokens_in * letters_per_token).max(TRUNCATED_BYTES_MIN);
+    let plausible = (tokens_in * letters_per_token).max(TRUNCATION_CHECK_BYTES_MIN);
     let collapsed = |text: &str| {
         let mut last = None;
         let letters = text
@@ -115,15 +115,15 @@ pub(crate) fn is_truncated(request: &ModelRequest, tokens_in: u64) -> bool {
             .map(|letter| if letter < CJK_START { 1 } else { 2 })
             .sum::<usize>()
     };
-    count(texts().map(str::len).sum()) > plausible && count(texts().map(collapsed).sum()) > plausible
+    to_u64(texts().map(str::len).sum()) > plausible && to_u64(texts().map(collapsed).sum()) > plausible
 }
 
-fn images(request: &ModelRequest) -> u64 {
+fn image_count(request: &ModelRequest) -> u64 {
     let images = request.messages.iter().map(|message| match message {
         Message::User { images, .. } => images.len(),
         Message::Assistant { .. } | Message::Tool { .. } => 0,
     });
-    count(
+    to_u64(
         request
             .raw
             .as_ref()
@@ -133,7 +133,7 @@ fn images(request: &ModelRequest) -> u64 {
 
 fn prompt_bytes(request: &ModelRequest) -> u64 {
     if let Some(raw) = &request.raw {
-        return count(raw.resolved.text_bytes);
+        return to_u64(raw.resolved.text_bytes);
     }
     let messages: usize = request.messages.iter().map(message_bytes).sum();
     let tools: usize = request
@@ -145,7 +145,7 @@ fn prompt_bytes(request: &ModelRequest) -> u64 {
         .answer_schema
         .as_ref()
         .map_or(0, |answer| answer.name.len() + json_bytes(&answer.schema));
-    count(request.system.len() + messages + tools + schema)
+    to_u64(request.system.len() + messages + tools + schema)
 }
 
 fn message_bytes(message: &Message) -> usize {
@@ -167,7 +167,7 @@ fn message_bytes(message: &Message) -> usize {
     }
 }
 
-fn count(length: usize) -> u64 {
+fn to_u64(length: usize) -> u64 {
     u64::try_from(length).unwrap_or(u64::MAX)
 }
 

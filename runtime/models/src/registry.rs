@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anthill_contracts::id::ModelName;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
-use anthill_contracts::ports::fleet::ProviderNews;
+use anthill_contracts::ports::fleet::ProviderReport;
 use anthill_contracts::ports::model::{ModelDelay, ModelError, ModelProvider, ModelSimulator, Models, Price};
 use metered::MeteredProvider;
 
@@ -34,7 +34,7 @@ use crate::{KeyResolver, address};
 const SCRIPTS_MAX: usize = 64;
 
 /// Minimum similarity, from 0 to 1, for a known name to be suggested.
-const SUGGESTION_MIN: f64 = 0.7;
+const SUGGESTION_SIMILARITY_MIN: f64 = 0.7;
 
 /// The providers and model catalog of a node.
 pub struct Registry {
@@ -89,7 +89,7 @@ impl RegistryState {
             .map(|name| format!("{name}/{}", model.name()))
             .chain([format!("{BUILTIN}/{EXTRACT}")])
             .max_by(|a, b| similarity(a, model).total_cmp(&similarity(b, model)))
-            .filter(|nearest| similarity(nearest, model) >= SUGGESTION_MIN);
+            .filter(|nearest| similarity(nearest, model) >= SUGGESTION_SIMILARITY_MIN);
         let mut text = known.join(", ");
         if let Some(nearest) = nearest {
             text = format!("{text}; did you mean `{nearest}`?");
@@ -166,7 +166,7 @@ impl Registry {
 
     /// Sets the imported price table, or removes it.
     pub fn import(&self, table: Option<PriceTable>) {
-        self.catalog.import(table);
+        self.catalog.set_imported_table(table);
     }
 
     /// Returns the price and the options of a model.
@@ -274,17 +274,19 @@ impl Registry {
     }
 
     /// Returns the status of the models that this node uses, to send to the other nodes, or `None` if no update is due.
-    pub fn poll_peer_update(&self) -> Option<Vec<ProviderNews>> {
+    pub fn poll_peer_update(&self) -> Option<Vec<ProviderReport>> {
         let found = self
             .limiters()
             .into_iter()
             .flat_map(|limiters| limiters.peer_reports());
-        let news: Vec<ProviderNews> = found.take(ProviderNews::MODELS_MAX).collect();
-        self.peers().is_due(self.clock.mono(), &news).then_some(news)
+        let news: Vec<ProviderReport> = found.take(ProviderReport::MODELS_MAX).collect();
+        self.peers()
+            .record_if_due(self.clock.mono(), &news)
+            .then_some(news)
     }
 
     /// Applies a status update from node `from`. It affects the models that both nodes call with the same key.
-    pub fn apply_peer_update(&self, from: u64, news: Vec<ProviderNews>) {
+    pub fn apply_peer_update(&self, from: u64, news: Vec<ProviderReport>) {
         self.peers().receive(self.clock.mono(), from, news);
         for limiters in self.limiters() {
             limiters.wake();
@@ -416,11 +418,11 @@ fn similarity(candidate: &str, model: &ModelName) -> f64 {
 // Former names, for backward compatibility.
 #[doc(hidden)]
 impl Registry {
-    pub fn news(&self) -> Option<Vec<ProviderNews>> {
+    pub fn news(&self) -> Option<Vec<ProviderReport>> {
         self.poll_peer_update()
     }
 
-    pub fn hear(&self, from: u64, news: Vec<ProviderNews>) {
+    pub fn hear(&self, from: u64, news: Vec<ProviderReport>) {
         self.apply_peer_update(from, news);
     }
 }

@@ -161,19 +161,19 @@ impl RemoteProvider {
 
     /// Handles a token-count request with a local estimate if the provider cannot count tokens.
     fn count_tokens_locally(&self, request: &ModelRequest) -> Option<ModelReply> {
-        (counts_tokens(request) && self.config.kind != ProviderKind::Anthropic).then(|| ModelReply {
+        (is_token_count(request) && self.config.kind != ProviderKind::Anthropic).then(|| ModelReply {
             raw: Some(Box::new(RawReply {
                 body: serde_json::json!({ "input_tokens": estimate::prompt_tokens_typical(request) })
                     .to_string(),
                 ..RawReply::default()
             })),
-            ..free_step(request)
+            ..free_reply(request)
         })
     }
 }
 
 /// Whether the request only counts tokens, which is free.
-fn counts_tokens(request: &ModelRequest) -> bool {
+fn is_token_count(request: &ModelRequest) -> bool {
     request
         .raw
         .as_ref()
@@ -181,7 +181,7 @@ fn counts_tokens(request: &ModelRequest) -> bool {
 }
 
 /// Returns an empty reply that costs one step but no tokens or money.
-fn free_step(request: &ModelRequest) -> ModelReply {
+fn free_reply(request: &ModelRequest) -> ModelReply {
     ModelReply {
         cost: estimate::cost(&Usage::default(), None),
         model: request.model.name().to_owned(),
@@ -205,14 +205,14 @@ fn capped_limit(request: &ModelRequest, options: &ModelOptions) -> u32 {
 ///
 /// A role without tools gets `expand` to page through long input. On a server without tool support, such a
 /// role still runs, with a warning.
-fn rejects_paging(request: &ModelRequest, error: &str) -> bool {
+fn rejects_expand_tool(request: &ModelRequest, error: &str) -> bool {
     error.contains("tool") && matches!(&request.tools[..], [tool] if tool.name == EXPAND)
 }
 
 impl ModelProvider for RemoteProvider {
     fn worst_case(&self, request: &ModelRequest) -> WorstCase {
         let facts = self.catalog.facts(&request.model);
-        let mut worst = estimate::worst_case_at(
+        let mut worst = estimate::worst_case_with_limit(
             request,
             capped_limit(request, &facts.options),
             facts.price.map(Price::from),
@@ -221,7 +221,7 @@ impl ModelProvider for RemoteProvider {
         let repeats = request
             .raw
             .as_deref()
-            .map_or(0, anthill_endpoint::survey::extra_prompt_costs);
+            .map_or(0, anthill_endpoint::survey::extra_prompt_charges);
         let extra = facts.price.map_or(0, |price| {
             Price::from(price)
                 .max_rates(tokens_in)
@@ -232,7 +232,7 @@ impl ModelProvider for RemoteProvider {
                 .usd_micro
                 .saturating_add(extra)
                 .saturating_add(pass_through::surcharge(&self.config, request));
-            if counts_tokens(request) {
+            if is_token_count(request) {
                 *amount = amount.minus(amount.model_usage());
             }
         }
@@ -285,7 +285,7 @@ impl ModelProvider for RemoteProvider {
                 .run(&deltas)
                 .await
             {
-                Err(ModelError::Refused { detail, .. }) if rejects_paging(&request, &detail) => {
+                Err(ModelError::Refused { detail, .. }) if rejects_expand_tool(&request, &detail) => {
                     Arc::make_mut(&mut request).tools.clear();
                     RequestRetryLoop::new(self, &request, &facts, &*turns)
                         .run(&deltas)

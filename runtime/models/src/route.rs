@@ -87,7 +87,7 @@ impl ResolvedRoute {
             proxy => Some(parse_proxy(name, proxy, "proxy")?),
         };
         let certificates = match &config.ca_file {
-            Some(path) => certificates(name, path)?,
+            Some(path) => read_certificates(name, path)?,
             None => Vec::new(),
         };
         let (proxy, shown) = found.map_or((None, None), |(proxy, shown)| (Some(proxy), Some(shown)));
@@ -140,7 +140,8 @@ fn proxy_from_env(
     } else {
         "HTTP_PROXY"
     };
-    let Some((variable, value)) = variable(of_scheme, variables).or_else(|| variable("ALL_PROXY", variables))
+    let Some((variable, value)) =
+        lookup_variable(of_scheme, variables).or_else(|| lookup_variable("ALL_PROXY", variables))
     else {
         return Ok(None);
     };
@@ -164,7 +165,7 @@ fn proxy_from_env(
 }
 
 /// Returns the name and value of the variable, trying lowercase before uppercase. An empty variable counts as unset.
-fn variable(upper: &str, variables: &KeyResolver) -> Option<(String, String)> {
+fn lookup_variable(upper: &str, variables: &KeyResolver) -> Option<(String, String)> {
     [upper.to_lowercase(), upper.to_owned()]
         .into_iter()
         .find_map(|spelling| {
@@ -174,7 +175,7 @@ fn variable(upper: &str, variables: &KeyResolver) -> Option<(String, String)> {
 }
 
 fn variable_value(upper: &str, variables: &KeyResolver) -> String {
-    variable(upper, variables).map_or_else(String::new, |(_, value)| value)
+    lookup_variable(upper, variables).map_or_else(String::new, |(_, value)| value)
 }
 
 /// Parses a proxy URL. A bare `HOST:PORT` means an HTTP proxy. Errors omit the URL, which may contain a password.
@@ -224,7 +225,7 @@ fn is_loopback(url: &Url) -> bool {
     }
 }
 
-fn certificates(name: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
+fn read_certificates(name: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
     let bad = |detail: String| ConfigError::CaFile {
         provider: name.to_owned(),
         path: path.to_owned(),

@@ -217,7 +217,7 @@ impl ScriptedProvider {
         }
         match rule.fault {
             Some(ScriptedFault::Hang) => futures::future::pending().await,
-            Some(fault) => return Err(fault.error()),
+            Some(fault) => return Err(fault.into_error()),
             None => {}
         }
         if rule.extract {
@@ -228,11 +228,11 @@ impl ScriptedProvider {
         }
         let usage = rule
             .usage
-            .map_or_else(|| usage_by_bytes(&request, rule), Usage::from);
+            .map_or_else(|| estimate_usage(&request, rule), Usage::from);
         Ok(ModelReply {
             text: rule.text.clone(),
-            tool_calls: rule.calls(&request),
-            stop: rule.stop(),
+            tool_calls: rule.build_tool_calls(&request),
+            stop: rule.stop_reason(),
             cost: estimate::cost(&usage, self.builtin.price(&request.model)),
             usage,
             model: request.model.name().to_owned(),
@@ -285,7 +285,7 @@ impl RuleCondition {
 
 impl ScriptRule {
     /// Returns the tool calls, with IDs that are unique across turns.
-    fn calls(&self, request: &ModelRequest) -> Vec<ToolCall> {
+    fn build_tool_calls(&self, request: &ModelRequest) -> Vec<ToolCall> {
         let turn = request.hints.folded_messages + request.messages.len();
         self.tool_calls
             .iter()
@@ -298,7 +298,7 @@ impl ScriptRule {
             .collect()
     }
 
-    fn stop(&self) -> StopReason {
+    fn stop_reason(&self) -> StopReason {
         let by_content = if self.tool_calls.is_empty() {
             ScriptedStopReason::End
         } else {
@@ -314,7 +314,7 @@ impl ScriptRule {
 }
 
 impl ScriptedFault {
-    fn error(self) -> ModelError {
+    fn into_error(self) -> ModelError {
         let provider = SCRIPTED.to_owned();
         let detail = "fault injected by the script".to_owned();
         match self {
@@ -349,7 +349,7 @@ fn prompt_contains(request: &ModelRequest, part: &str) -> bool {
     in_messages || request.system.contains(part)
 }
 
-fn usage_by_bytes(request: &ModelRequest, rule: &ScriptRule) -> Usage {
+fn estimate_usage(request: &ModelRequest, rule: &ScriptRule) -> Usage {
     let calls: usize = rule
         .tool_calls
         .iter()
@@ -378,7 +378,7 @@ fn read(path: &Path) -> Result<Script, ScriptError> {
     let parsed = if ending == Some("json") {
         serde_json::from_str(&text).map_err(|error| error.to_string())
     } else {
-        toml_file::parse(&text).map_err(|error| toml_detail(&error, &text))
+        toml_file::parse(&text).map_err(|error| describe_toml_error(&error, &text))
     };
     parsed.map_err(|detail| ScriptError::Invalid {
         path: owned(),
@@ -406,7 +406,7 @@ fn read_bounded(path: &Path) -> Result<String, String> {
     text_file::decode(bytes).map_err(|error| error.to_string())
 }
 
-fn toml_detail(error: &toml::de::Error, text: &str) -> String {
+fn describe_toml_error(error: &toml::de::Error, text: &str) -> String {
     let line = error
         .span()
         .and_then(|span| text.get(..span.start))

@@ -32,7 +32,7 @@ impl TaskSupervisorBuilder {
 
     /// Adds a task. On each start, `work` is called with a clone of `with`.
     #[must_use]
-    pub fn with<T, F>(self, name: &str, with: T, work: impl Fn(T) -> F + Send + Sync + 'static) -> Self
+    pub fn task<T, F>(self, name: &str, with: T, work: impl Fn(T) -> F + Send + Sync + 'static) -> Self
     where
         T: Clone + Send + Sync + 'static,
         F: Future<Output = ()> + Send + 'static,
@@ -75,7 +75,7 @@ impl TaskSupervisor {
     }
 
     /// Waits until the supervisor has exited.
-    pub async fn ended(&self) {
+    pub async fn wait_until_ended(&self) {
         // Nothing is ever sent on this channel, so `changed` returns only when the sender is dropped.
         let _ = self.ended.clone().changed().await;
     }
@@ -83,7 +83,7 @@ impl TaskSupervisor {
     /// Aborts the tasks, and returns once everything that they own has been dropped.
     pub async fn stop(&self) {
         self.handle.stop("its owner is stopping");
-        self.ended().await;
+        self.wait_until_ended().await;
     }
 }
 
@@ -97,16 +97,16 @@ impl Drop for TaskSupervisor {
 struct TaskActor;
 
 /// The result of a task. The error is the panic payload.
-type TaskEnd = Result<(), Box<dyn Any + Send>>;
+type TaskResult = Result<(), Box<dyn Any + Send>>;
 
 impl Actor for TaskActor {
-    type Msg = TaskEnd;
+    type Msg = TaskResult;
     type State = JoinSet<()>;
     type Arguments = BoxFuture<'static, ()>;
 
     async fn pre_start(
         &self,
-        myself: ActorRef<TaskEnd>,
+        myself: ActorRef<TaskResult>,
         work: Self::Arguments,
     ) -> Result<Self::State, ActorProcessingErr> {
         let mut running = JoinSet::new();
@@ -120,8 +120,8 @@ impl Actor for TaskActor {
 
     async fn handle(
         &self,
-        myself: ActorRef<TaskEnd>,
-        end: TaskEnd,
+        myself: ActorRef<TaskResult>,
+        end: TaskResult,
         _: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
         match end {
@@ -134,7 +134,7 @@ impl Actor for TaskActor {
 
     async fn post_stop(
         &self,
-        _: ActorRef<TaskEnd>,
+        _: ActorRef<TaskResult>,
         running: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
         running.shutdown().await;

@@ -135,7 +135,7 @@ impl SupervisorHandle {
     /// Starts a root supervisor, and returns once its static children have started. If one fails to start, the earlier
     /// ones are stopped again. The returned task finishes when the supervisor exits.
     pub async fn start(arguments: SupervisorArguments) -> Result<(Self, JoinHandle<()>), StartError> {
-        let (arguments, slot) = with_slot(arguments);
+        let (arguments, slot) = with_handle_slot(arguments);
         let (actor, task) = Supervisor::spawn(None, Supervisor, arguments).await?;
         Ok((Self::from_slot(&slot, &actor), task))
     }
@@ -145,7 +145,7 @@ impl SupervisorHandle {
         parent: &ActorCell,
         arguments: SupervisorArguments,
     ) -> Result<(Self, StartedChild), StartError> {
-        let (arguments, slot) = with_slot(arguments);
+        let (arguments, slot) = with_handle_slot(arguments);
         let (actor, task) = Supervisor::spawn_linked(None, Supervisor, arguments, parent.clone()).await?;
         Ok((
             Self::from_slot(&slot, &actor),
@@ -245,7 +245,7 @@ impl SupervisorHandle {
 /// The cell through which `pre_start` hands the actor's mailbox to the caller that spawned it.
 type HandleSlot = Arc<OnceLock<Mailbox<SupervisorMessage>>>;
 
-fn with_slot(arguments: SupervisorArguments) -> ((SupervisorArguments, HandleSlot), HandleSlot) {
+fn with_handle_slot(arguments: SupervisorArguments) -> ((SupervisorArguments, HandleSlot), HandleSlot) {
     let slot = HandleSlot::default();
     ((arguments, Arc::clone(&slot)), slot)
 }

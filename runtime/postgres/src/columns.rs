@@ -12,19 +12,19 @@ pub(crate) fn bigint(number: impl TryInto<i64>) -> i64 {
 }
 
 /// Returns one field of each item, as an array parameter.
-pub(crate) fn column<'a, T, F>(items: &'a [T], field: impl Fn(&'a T) -> F) -> Vec<F> {
+pub(crate) fn array_param<'a, T, F>(items: &'a [T], field: impl Fn(&'a T) -> F) -> Vec<F> {
     items.iter().map(field).collect()
 }
 
 /// Reads a `bigint`. NULL reads as 0.
-pub(crate) fn number(row: &Row, column: usize) -> u64 {
+pub(crate) fn read_u64(row: &Row, column: usize) -> u64 {
     row.get::<_, Option<i64>>(column)
         .unwrap_or_default()
         .cast_unsigned()
 }
 
 /// Converts the bytes of an id or a digest to an array, and fails if their length is wrong.
-pub(crate) fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], StoreError> {
+pub(crate) fn to_array<const N: usize>(bytes: &[u8]) -> Result<[u8; N], StoreError> {
     bytes.try_into().map_err(|_| StoreError::Corrupt {
         detail: format!(
             "an id or hash in the database has {} bytes instead of {N}",
@@ -34,31 +34,31 @@ pub(crate) fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], StoreError>
 }
 
 /// Reads a hash. NULL reads as the genesis hash, which precedes the first frame.
-pub(crate) fn hash(row: &Row, column: usize) -> Result<Digest, StoreError> {
+pub(crate) fn read_hash(row: &Row, column: usize) -> Result<Digest, StoreError> {
     let bytes: Option<&[u8]> = row.get(column);
-    bytes.map_or(Ok(GENESIS), |bytes| fixed(bytes).map(Digest::from_bytes))
+    bytes.map_or(Ok(GENESIS), |bytes| to_array(bytes).map(Digest::from_bytes))
 }
 
 pub(crate) fn job_id(row: &Row, column: usize) -> Result<JobId, StoreError> {
-    fixed(row.get(column)).map(JobId::from_bytes)
+    to_array(row.get(column)).map(JobId::from_bytes)
 }
 
 pub(crate) fn job_ids(row: &Row, column: usize) -> Result<Vec<JobId>, StoreError> {
     let ids = row.get::<_, Vec<&[u8]>>(column).into_iter();
-    ids.map(|bytes| fixed(bytes).map(JobId::from_bytes)).collect()
+    ids.map(|bytes| to_array(bytes).map(JobId::from_bytes)).collect()
 }
 
 /// Reads an epoch, a frame number and a hash from the first three columns.
-pub(crate) fn head(row: &Row) -> Result<JournalHead, StoreError> {
+pub(crate) fn read_head(row: &Row) -> Result<JournalHead, StoreError> {
     Ok(JournalHead {
-        epoch: number(row, 0),
-        last_seq: number(row, 1),
-        head: hash(row, 2)?,
+        epoch: read_u64(row, 0),
+        last_seq: read_u64(row, 1),
+        head: read_hash(row, 2)?,
     })
 }
 
 /// Converts a job's id to a parameter.
-pub(crate) fn key(job_id: &JobId) -> &[u8] {
+pub(crate) fn job_id_param(job_id: &JobId) -> &[u8] {
     job_id.as_bytes()
 }
 

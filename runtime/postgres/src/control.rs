@@ -20,7 +20,7 @@ use tokio::sync::Mutex;
 use tokio_postgres::Row;
 
 use crate::Database;
-use crate::columns::{bigint, column};
+use crate::columns::{array_param, bigint};
 use crate::parameter::Parameter;
 
 mod audit_log;
@@ -113,7 +113,11 @@ impl PgControl {
         }
     }
 
-    async fn change(&self, change: ControlChange, entry: Option<AuditEntry>) -> Result<bool, StoreError> {
+    async fn apply_change(
+        &self,
+        change: ControlChange,
+        entry: Option<AuditEntry>,
+    ) -> Result<bool, StoreError> {
         match (RowChange::new(change)?, entry) {
             (None, _) => Ok(false),
             (Some(row), Some(entry)) => self.append(&entry, Some(&row)).await,
@@ -143,7 +147,7 @@ impl PgControl {
         let new = row.and_then(|row| row.new.as_ref());
         let chains = &log.chains;
         let added = &log.added;
-        let text = |index: usize| column(added, |entry| entry.texts[index].as_bytes());
+        let text = |index: usize| array_param(added, |entry| entry.texts[index].as_bytes());
         let parameters: [&dyn Parameter; 21] = [
             &id,
             &log.revision,
@@ -153,19 +157,19 @@ impl PgControl {
             &new.map(|(value, _)| &value[..]),
             &new.map(|(_, hash)| &hash[..]),
             &row.is_some_and(|row| row.space.is_watched()),
-            &column(chains, |chain| chain.name.as_str()),
-            &column(chains, |chain| chain.state.as_str()),
-            &column(chains, |chain| &chain.seal[..]),
+            &array_param(chains, |chain| chain.name.as_str()),
+            &array_param(chains, |chain| chain.state.as_str()),
+            &array_param(chains, |chain| &chain.seal[..]),
             &log.removed,
-            &column(added, |entry| entry.number),
-            &column(added, |entry| entry.at),
-            &column(added, |entry| entry.tenant.as_deref()),
+            &array_param(added, |entry| entry.number),
+            &array_param(added, |entry| entry.at),
+            &array_param(added, |entry| entry.tenant.as_deref()),
             &text(0),
             &text(1),
             &text(2),
             &text(3),
-            &column(added, |entry| &entry.hash[..]),
-            &column(added, |entry| &entry.link[..]),
+            &array_param(added, |entry| &entry.hash[..]),
+            &array_param(added, |entry| &entry.link[..]),
         ];
         let attempts = AtomicUsize::new(0);
         let attempt = || async {
@@ -204,23 +208,23 @@ impl ControlStore for PgControl {
                 .await?;
             Ok(rows
                 .iter()
-                .map(|row| stored_row(row).into_listed(space))
+                .map(|row| stored_row(row).into_listing_row(space))
                 .collect())
         })
     }
 
     fn swap(&self, space: ControlSpace, row: ControlRow) -> StoreFuture<'_, bool> {
-        Box::pin(self.change(ControlChange::Swap(space, row), None))
+        Box::pin(self.apply_change(ControlChange::Swap(space, row), None))
     }
 
     fn remove(&self, space: ControlSpace, name: String, version: u64) -> StoreFuture<'_, bool> {
-        Box::pin(self.change(ControlChange::Remove(space, name, version), None))
+        Box::pin(self.apply_change(ControlChange::Remove(space, name, version), None))
     }
 
     fn record(&self, entry: AuditEntry, change: Option<ControlChange>) -> StoreFuture<'_, bool> {
         Box::pin(async move {
             match change {
-                Some(change) => self.change(change, Some(entry)).await,
+                Some(change) => self.apply_change(change, Some(entry)).await,
                 None => self.append(&entry, None).await,
             }
         })
@@ -238,7 +242,7 @@ impl AuditedControl for PgControl {
         before: Option<u64>,
         rows_max: usize,
     ) -> StoreFuture<'_, Vec<AuditEntry>> {
-        Box::pin(self.newest(tenant, before.map_or(i64::MAX, bigint), bigint(rows_max)))
+        Box::pin(self.newest_entries(tenant, before.map_or(i64::MAX, bigint), bigint(rows_max)))
     }
 
     fn forget_trail(&self, before: Timestamp) -> StoreFuture<'_, ()> {
@@ -253,7 +257,7 @@ impl AuditedControl for PgControl {
 fn stored_row(row: &Row) -> StoredRow {
     StoredRow {
         row: ControlRow {
-            name: text(row, 0),
+            name: read_text(row, 0),
             version: row.get::<_, i64>(1).cast_unsigned(),
             value: row.get(2),
         },
@@ -262,7 +266,7 @@ fn stored_row(row: &Row) -> StoredRow {
 }
 
 /// Reads text from a `bytea` column. Invalid UTF-8 from corruption is replaced, and the row then fails its hash check.
-fn text(row: &Row, column: usize) -> String {
+fn read_text(row: &Row, column: usize) -> String {
     String::from_utf8_lossy(row.get(column)).into_owned()
 }
 

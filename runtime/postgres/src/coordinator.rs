@@ -10,16 +10,16 @@ use anthill_contracts::ports::cluster::{
     Departure, JobClaimRequest, NodeCard, Poll, Resources, StoreFuture, TenantQueue,
 };
 use anthill_contracts::ports::store::StoreError;
-use anthill_store::ownership::{is_blank, normalized};
+use anthill_store::ownership::{is_blank, normalize_assignments};
 use tokio::sync::Mutex;
 
-use crate::columns::{bigint, column, fixed, number, single_row};
+use crate::columns::{array_param, bigint, read_u64, single_row, to_array};
 use crate::database::Database;
 use crate::parameter::Parameter;
 
 mod rows;
 
-use rows::{assignment, bytes, card_text, resources};
+use rows::{card_text, encode_resources, node_id_param, read_assignment};
 
 /// Updates the assignments of the jobs that a node owns. Listed jobs with other owners are locked too, so
 /// that a retry waits for replication as the first attempt did. The row of a rejected submission, which has
@@ -62,7 +62,7 @@ impl PgCoordinator {
     pub fn new(database: &Database) -> Self {
         Self {
             database: database.clone(),
-            polling: database.reserved(),
+            polling: database.with_reserved_pool(),
             claims: Arc::default(),
         }
     }
@@ -93,7 +93,7 @@ impl PgCoordinator {
             .query(sql, parameters)
             .await?
             .iter()
-            .map(assignment)
+            .map(read_assignment)
             .collect()
     }
 }
@@ -102,7 +102,7 @@ impl Coordinator for PgCoordinator {
     fn join(&self, node_id: NodeId, card: NodeCard) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             let sql = "SELECT 1 WHERE anthill.join_node($1, $2)";
-            self.execute_if_live(sql, &[&bytes(node_id), &card_text(&card)])
+            self.execute_if_live(sql, &[&node_id_param(node_id), &card_text(&card)])
                 .await
         })
     }
@@ -111,7 +111,7 @@ impl Coordinator for PgCoordinator {
         Box::pin(async move {
             let sql =
                 "UPDATE anthill.nodes SET card = $2, card_version = card_version + 1 WHERE node_id = $1";
-            self.execute_if_live(sql, &[&bytes(node_id), &card_text(&card)])
+            self.execute_if_live(sql, &[&node_id_param(node_id), &card_text(&card)])
                 .await
         })
     }
@@ -122,7 +122,7 @@ impl Coordinator for PgCoordinator {
                 .polling
                 .query("SELECT node_id, card FROM anthill.nodes", &[])
                 .await?;
-            rows.iter().map(rows::card).collect()
+            rows.iter().map(rows::read_card).collect()
         })
     }
 
@@ -131,11 +131,11 @@ impl Coordinator for PgCoordinator {
             let applied = poll.renewal.map(|renewal| bigint(renewal.applied));
             let jobs = poll.renewal.map(|renewal| bigint(renewal.jobs));
             let mut connection = self.polling.connection().await?;
-            rows::poll_result(
+            rows::read_poll_result(
                 &connection
                     .query(
                         "SELECT * FROM anthill.poll($1, $2, $3)",
-                        &[&bytes(poll.node_id), &applied, &jobs],
+                        &[&node_id_param(poll.node_id), &applied, &jobs],
                     )
                     .await?,
             )
@@ -149,14 +149,18 @@ impl Coordinator for PgCoordinator {
                 Departure::Expired { renewals } => Some(bigint(renewals)),
             };
             let sql = "SELECT 1 WHERE anthill.depart($1, $2)";
-            Ok(self.database.execute(sql, &[&bytes(node_id), &observed]).await? > 0)
+            Ok(self
+                .database
+                .execute(sql, &[&node_id_param(node_id), &observed])
+                .await?
+                > 0)
         })
     }
 
     fn acquire(&self, acquisition: Acquisition) -> StoreFuture<'_, AcquisitionOutcome> {
         Box::pin(async move {
             let parameters: [&dyn Parameter; _] = [
-                &bytes(acquisition.node_id),
+                &node_id_param(acquisition.node_id),
                 &acquisition.job_id.as_bytes().as_slice(),
                 &acquisition.tenant.as_str(),
                 &acquisition.tenant_jobs_max.map(bigint),
@@ -180,7 +184,7 @@ impl Coordinator for PgCoordinator {
             let found = self.database.query(sql, &[&bigint(now.0)]).await?;
             let counts = found
                 .iter()
-                .map(|row| Ok((rows::needs(row)?, row.get::<_, i64>("count").cast_unsigned())));
+                .map(|row| Ok((rows::read_needs(row)?, row.get::<_, i64>("count").cast_unsigned())));
             counts.collect()
         })
     }
@@ -188,7 +192,7 @@ impl Coordinator for PgCoordinator {
     fn unclaimed_with(&self, needs: Resources, now: Timestamp) -> StoreFuture<'_, Vec<Assignment>> {
         Box::pin(async move {
             let sql = "SELECT * FROM anthill.jobs WHERE wake_at <= $1 AND needs = $2";
-            self.query_assignments(sql, &[&bigint(now.0), &resources(&needs)])
+            self.query_assignments(sql, &[&bigint(now.0), &encode_resources(&needs)])
                 .await
         })
     }
@@ -202,10 +206,10 @@ impl Coordinator for PgCoordinator {
                 .database
                 .query(sql, &[&tenant.as_str(), &bigint(now.0)])
                 .await?;
-            let count = |index| usize::try_from(number(single_row(&rows), index)).unwrap_or(usize::MAX);
+            let count = |index| usize::try_from(read_u64(single_row(&rows), index)).unwrap_or(usize::MAX);
             let first = single_row(&rows)
                 .get::<_, Option<&[u8]>>(2)
-                .map(fixed)
+                .map(to_array)
                 .transpose()?;
             Ok(TenantQueue {
                 running: count(0),
@@ -224,10 +228,10 @@ impl Coordinator for PgCoordinator {
                 .map(|(tenant, most)| (tenant.as_str(), bigint(*most)))
                 .unzip();
             let parameters: [&dyn Parameter; _] = [
-                &bytes(claim.node_id),
+                &node_id_param(claim.node_id),
                 &(*last + 1),
                 &bigint(claim.now.0),
-                &resources(&claim.offers),
+                &encode_resources(&claim.offers),
                 &bigint(claim.jobs_max),
                 &tenants,
                 &limits,
@@ -241,16 +245,16 @@ impl Coordinator for PgCoordinator {
 
     fn assign(&self, node_id: NodeId, rows: Vec<Assignment>) -> StoreFuture<'_, ()> {
         Box::pin(async move {
-            let rows = normalized(node_id, rows);
+            let rows = normalize_assignments(node_id, rows);
             let parameters: [&dyn Parameter; _] = [
-                &bytes(node_id),
-                &column(&rows, |row| row.job_id.as_bytes().as_slice()),
-                &column(&rows, |row| row.tenant.as_str()),
-                &column(&rows, |row| row.owner.map(bytes)),
-                &column(&rows, |row| row.wake_at.map(|wake_at| bigint(wake_at.0))),
-                &column(&rows, |row| resources(&row.needs).join("\n")),
-                &column(&rows, |row| i32::try_from(row.deaths).unwrap_or(i32::MAX)),
-                &column(&rows, |row| row.progress.cast_signed()),
+                &node_id_param(node_id),
+                &array_param(&rows, |row| row.job_id.as_bytes().as_slice()),
+                &array_param(&rows, |row| row.tenant.as_str()),
+                &array_param(&rows, |row| row.owner.map(node_id_param)),
+                &array_param(&rows, |row| row.wake_at.map(|wake_at| bigint(wake_at.0))),
+                &array_param(&rows, |row| encode_resources(&row.needs).join("\n")),
+                &array_param(&rows, |row| i32::try_from(row.deaths).unwrap_or(i32::MAX)),
+                &array_param(&rows, |row| row.progress.cast_signed()),
             ];
             self.database.execute(ASSIGN, &parameters).await.map(drop)
         })
@@ -274,8 +278,8 @@ impl Coordinator for PgCoordinator {
         Box::pin(async move {
             let parameters: [&dyn Parameter; _] = [
                 &command.id.0.as_slice(),
-                &bytes(command.from),
-                &bytes(command.to),
+                &node_id_param(command.from),
+                &node_id_param(command.to),
                 &command.topic,
                 &command.body,
                 &command.reply,
@@ -291,9 +295,9 @@ impl Coordinator for PgCoordinator {
             let rows = self.database.query(sql, &[&ids]).await?;
             let commands = rows.iter().map(|row| {
                 Ok(ClusterCommand {
-                    id: CommandId(fixed(row.get("id"))?),
-                    from: NodeId::from_bytes(fixed(row.get("sender"))?),
-                    to: NodeId::from_bytes(fixed(row.get("recipient"))?),
+                    id: CommandId(to_array(row.get("id"))?),
+                    from: NodeId::from_bytes(to_array(row.get("sender"))?),
+                    to: NodeId::from_bytes(to_array(row.get("recipient"))?),
                     topic: row.get("topic"),
                     body: row.get("body"),
                     reply: row.get("reply"),

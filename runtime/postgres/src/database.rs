@@ -24,7 +24,7 @@ use crate::url::DatabaseUrl;
 /// Size of a node's main pool.
 const CONNECTIONS: usize = 8;
 
-/// Size of a [reserved](Database::reserved) pool.
+/// Size of a [reserved](Database::with_reserved_pool) pool.
 const RESERVED_CONNECTIONS: usize = 2;
 
 /// The timeout of a statement, and of the wait for a connection. TCP detects a dead peer sooner; this covers a proxy that hangs.
@@ -118,7 +118,7 @@ impl Database {
 
     /// Returns a handle with a small pool of its own, for statements that must not queue behind others, such as lease renewals.
     #[must_use]
-    pub fn reserved(&self) -> Self {
+    pub fn with_reserved_pool(&self) -> Self {
         Self {
             pool: self.server.pool(RESERVED_CONNECTIONS),
             ..self.clone()
@@ -235,17 +235,17 @@ impl PgConnection {
     }
 
     /// Runs several statements without parameters.
-    pub(crate) async fn script(&mut self, sql: &str) -> Result<(), StoreError> {
+    pub(crate) async fn execute_script(&mut self, sql: &str) -> Result<(), StoreError> {
         self.send(|client| client.batch_execute(sql)).await
     }
 
     pub(crate) async fn begin(&mut self) -> Result<(), StoreError> {
         self.is_in_transaction = true;
-        self.script(BEGIN).await
+        self.execute_script(BEGIN).await
     }
 
     pub(crate) async fn commit(&mut self) -> Result<(), StoreError> {
-        self.script("COMMIT").await?;
+        self.execute_script("COMMIT").await?;
         self.is_in_transaction = false;
         Ok(())
     }

@@ -11,11 +11,11 @@ use tokio_postgres::error::Severity;
 
 /// Prefixes of the `SQLSTATE` codes after which a statement is retried: lost connections, a read-only server, a
 /// transaction that idled or deadlocked, exhausted resources, and shutdowns.
-const TRANSIENT: [&str; 7] = ["08", "25006", "25P03", "40", "53", "55P03", "57"];
+const TRANSIENT_CODES: [&str; 7] = ["08", "25006", "25P03", "40", "53", "55P03", "57"];
 
 /// Prefixes of the `SQLSTATE` codes that indicate a permanent login failure: a wrong user, database or
 /// option.
-const LOGIN: [&str; 5] = ["0A", "22", "28", "3D", "42"];
+const LOGIN_FAILURE_CODES: [&str; 5] = ["0A", "22", "28", "3D", "42"];
 
 /// Phrases in the errors of failed logins, with their remedies.
 const LOGIN_REMEDIES: [(&str, &str); 4] = [
@@ -45,7 +45,7 @@ pub(crate) fn unavailable(detail: impl Display) -> StoreError {
 }
 
 /// Returns the messages of an error and of its causes.
-pub(crate) fn causes(error: &(dyn Error + 'static)) -> String {
+pub(crate) fn error_chain(error: &(dyn Error + 'static)) -> String {
     let messages = successors(Some(error), |error| (*error).source()).map(ToString::to_string);
     messages.collect::<Vec<_>>().join(": ")
 }
@@ -54,7 +54,7 @@ pub(crate) fn causes(error: &(dyn Error + 'static)) -> String {
 pub(crate) fn classify_statement_error(error: &tokio_postgres::Error) -> StoreError {
     let Some(rejection) = error.as_db_error() else {
         let is_lost = error.is_closed() || error.source().is_some_and(<dyn Error>::is::<io::Error>);
-        let detail = causes(error);
+        let detail = error_chain(error);
         return if is_lost {
             unavailable(detail)
         } else {
@@ -69,8 +69,8 @@ pub(crate) fn classify_statement_error(error: &tokio_postgres::Error) -> StoreEr
             rejection.parsed_severity(),
             Some(Severity::Fatal | Severity::Panic)
         );
-    let is_login = LOGIN.iter().any(|prefix| code.starts_with(prefix));
-    if TRANSIENT.iter().any(|prefix| code.starts_with(prefix)) || (is_lost && !is_login) {
+    let is_login = LOGIN_FAILURE_CODES.iter().any(|prefix| code.starts_with(prefix));
+    if TRANSIENT_CODES.iter().any(|prefix| code.starts_with(prefix)) || (is_lost && !is_login) {
         return unavailable(detail);
     }
     unusable(detail)
@@ -89,7 +89,7 @@ pub(crate) fn classify_connect_error(error: &tokio_postgres::Error) -> StoreErro
     let cause = error.source().and_then(<dyn Error>::downcast_ref::<io::Error>);
     let cause = cause.and_then(io::Error::get_ref);
     if let Some(tls) = cause.and_then(<dyn Error + Send + Sync>::downcast_ref::<rustls::Error>) {
-        return unusable(format!("{}; {}", causes(error), tls_remedy(tls)));
+        return unusable(format!("{}; {}", error_chain(error), tls_remedy(tls)));
     }
     match classify_statement_error(error) {
         // pgbouncer reports a wrong password or database as a protocol violation.

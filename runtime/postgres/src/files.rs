@@ -122,7 +122,7 @@ impl PgFiles {
         content: impl Future<Output = Result<impl Read + Send + 'static, StoreError>>,
     ) -> Result<(), StoreError> {
         let database = &self.database;
-        let (tenant, kind, digest) = columns(key);
+        let (tenant, kind, digest) = key_columns(key);
         let size = bigint(bytes);
         let limit = bytes_max.map(bigint);
         let publish = |draft: Option<Vec<u8>>| async move {
@@ -156,7 +156,7 @@ impl PgFiles {
 
     /// Returns the id of an item, and marks it as used.
     async fn find(&self, key: &FileKey) -> Result<Option<Vec<u8>>, StoreError> {
-        let (tenant, kind, digest) = columns(key);
+        let (tenant, kind, digest) = key_columns(key);
         let rows = self.database.query(FIND, &[&tenant, &kind, &digest]).await?;
         Ok(rows.first().map(|row| row.get(0)))
     }
@@ -172,7 +172,7 @@ impl PgFiles {
             let mut file = parts::read(&self.database, id, draft).await?;
             let reading = self.cache.run_blocking(move |folder| match kind {
                 FileKind::Upload => folder.unpack(&mut file).map(DownloadedFile::Upload),
-                FileKind::Bundle => parts::blob(file).map(DownloadedFile::Bundle),
+                FileKind::Bundle => parts::read_blob(file).map(DownloadedFile::Bundle),
             });
             reading.await
         };
@@ -279,7 +279,7 @@ impl FileStore for PgFiles {
 
     fn remove(&self, file: StoredFile) -> StoreFuture<'_, bool> {
         Box::pin(async move {
-            let (tenant, kind, digest) = columns(&file.key);
+            let (tenant, kind, digest) = key_columns(&file.key);
             let used_at = bigint(file.used_at.0);
             let removed = self
                 .database
@@ -326,7 +326,7 @@ const fn kind_name(kind: FileKind) -> &'static str {
     }
 }
 
-fn columns(key: &FileKey) -> (&str, &'static str, &[u8]) {
+fn key_columns(key: &FileKey) -> (&str, &'static str, &[u8]) {
     (key.tenant.as_str(), kind_name(key.kind), key.digest.as_bytes())
 }
 

@@ -21,5 +21,5 @@ mod url;
 
 pub use database::Database;
 pub use doctor::ServerState;
-pub use schema::FORMAT;
+pub use schema::FORMAT_KEY;
 pub use url::DatabaseUrl;

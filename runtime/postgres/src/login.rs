@@ -124,7 +124,7 @@ impl Login {
                 (None, Some(home)) => read_file(&Path::new(home).join(".pgpass")).unwrap_or_default(),
                 (None, None) => String::new(),
             };
-            if let Some(password) = password_in(&lines, url) {
+            if let Some(password) = find_password(&lines, url) {
                 config.password(password);
             }
         }
@@ -141,7 +141,7 @@ fn read_file(file: &Path) -> Result<String, StoreError> {
 
 /// Looks up a password in lines of `HOST:PORT:DATABASE:USER:PASSWORD`. The driver has one password for all hosts, so
 /// the first host with a matching line decides.
-fn password_in(lines: &str, url: &DatabaseUrl) -> Option<String> {
+fn find_password(lines: &str, url: &DatabaseUrl) -> Option<String> {
     let database = url.database().unwrap_or_default();
     let user = url.config.get_user().unwrap_or_default();
     url.servers().find_map(|(host, port)| {
@@ -150,7 +150,10 @@ fn password_in(lines: &str, url: &DatabaseUrl) -> Option<String> {
             Host::Tcp(name) => field == name,
             Host::Unix(folder) => field == "localhost" || Path::new(field) == folder,
         };
-        let mut entries = lines.lines().filter(|line| !line.starts_with('#')).map(fields);
+        let mut entries = lines
+            .lines()
+            .filter(|line| !line.starts_with('#'))
+            .map(split_fields);
         entries.find_map(|entry| {
             let [of_host, rest @ ..] = entry.get(..4)? else {
                 return None;
@@ -164,7 +167,7 @@ fn password_in(lines: &str, url: &DatabaseUrl) -> Option<String> {
 }
 
 /// Splits a line at its colons. A backslash escapes the next character.
-fn fields(line: &str) -> Vec<String> {
+fn split_fields(line: &str) -> Vec<String> {
     let mut fields = Vec::new();
     let mut field = String::new();
     let mut letters = line.chars();

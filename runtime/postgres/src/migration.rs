@@ -19,7 +19,7 @@ pub struct MigrationTarget {
 }
 
 /// Reads the state of the database.
-pub async fn target(database: &Database) -> Result<MigrationTarget, StoreError> {
+pub async fn read_target(database: &Database) -> Result<MigrationTarget, StoreError> {
     let sql = "SELECT (SELECT origin FROM anthill.migration), (SELECT summary FROM anthill.migration),
                       (SELECT count(*) FROM anthill.nodes),
                       EXISTS (SELECT FROM anthill.jobs) OR EXISTS (SELECT FROM anthill.control)

@@ -35,10 +35,10 @@ const MIGRATIONS: [&[&str]; 6] = [
 ];
 
 /// The name of the row in `anthill.formats` that holds the schema version.
-const SCHEMA: &str = "schema";
+const SCHEMA_KEY: &str = "schema";
 
 /// The key under which the active event format is stored in `anthill.formats` and in node cards.
-pub const FORMAT: &str = "event";
+pub const FORMAT_KEY: &str = "event";
 
 /// The oldest supported server, as `server_version_num`.
 const VERSION_MIN: i32 = 150_000;
@@ -60,24 +60,24 @@ impl Database {
             let mut conn = self.connection().await?;
             check_server(&mut conn).await?;
             conn.begin().await?;
-            conn.script(LOCK).await?;
+            conn.execute_script(LOCK).await?;
             let written = read_formats(&mut conn).await?;
-            check_readable(written.get(FORMAT).copied().unwrap_or_default(), EVENT_FORMAT)?;
-            let found = written.get(SCHEMA).copied().unwrap_or_default();
+            check_readable(written.get(FORMAT_KEY).copied().unwrap_or_default(), EVENT_FORMAT)?;
+            let found = written.get(SCHEMA_KEY).copied().unwrap_or_default();
             if found == 0 {
                 let sql = "SELECT 1 FROM pg_namespace WHERE nspname = 'anthill'";
                 // `IF NOT EXISTS` would need the right to create the schema, even if an administrator has already
                 // created it.
                 if conn.query(sql, &[]).await?.is_empty() {
-                    conn.script("CREATE SCHEMA anthill").await?;
+                    conn.execute_script("CREATE SCHEMA anthill").await?;
                 }
             }
             let known = u32::try_from(MIGRATIONS.len()).unwrap_or(u32::MAX);
             for scripts in MIGRATIONS.iter().skip(found as usize) {
-                conn.script(&scripts.join("\n")).await?;
+                conn.execute_script(&scripts.join("\n")).await?;
             }
             if found < known {
-                write_format(&mut conn, SCHEMA, known).await?;
+                write_format(&mut conn, SCHEMA_KEY, known).await?;
             }
             conn.commit().await
         })
@@ -87,7 +87,10 @@ impl Database {
     /// Returns the active format. Before the first node has joined, it is the newest.
     pub async fn active_format(&self) -> Result<u8, StoreError> {
         let rows = self
-            .query("SELECT number FROM anthill.formats WHERE name = $1", &[&FORMAT])
+            .query(
+                "SELECT number FROM anthill.formats WHERE name = $1",
+                &[&FORMAT_KEY],
+            )
             .await?;
         Ok(rows.first().map_or(EVENT_FORMAT, |row| {
             u8::try_from(row.get::<_, i32>(0)).unwrap_or(u8::MAX)
@@ -121,7 +124,9 @@ impl Database {
         }
         self.migrate().await?;
         let sql = "UPDATE anthill.formats SET number = greatest(number, $2) WHERE name = $1";
-        self.execute(sql, &[&FORMAT, &i32::from(format)]).await.map(drop)
+        self.execute(sql, &[&FORMAT_KEY, &i32::from(format)])
+            .await
+            .map(drop)
     }
 
     /// Makes the newest of `formats` the active format, unless one of them is already active. If live nodes cannot read
@@ -133,10 +138,10 @@ impl Database {
         self.retry(|| async {
             let mut conn = self.connection().await?;
             conn.begin().await?;
-            conn.script(LOCK).await?;
+            conn.execute_script(LOCK).await?;
             let active = read_formats(&mut conn)
                 .await?
-                .get(FORMAT)
+                .get(FORMAT_KEY)
                 .copied()
                 .unwrap_or_default();
             check_readable(active, *formats.end())?;
@@ -145,7 +150,7 @@ impl Database {
                 let newest = u32::from(*formats.end());
                 older = older_nodes(&mut conn, newest).await?;
                 if older.is_empty() {
-                    write_format(&mut conn, FORMAT, newest).await?;
+                    write_format(&mut conn, FORMAT_KEY, newest).await?;
                 }
             }
             conn.commit().await.map(|()| older)
@@ -213,7 +218,7 @@ async fn write_format(conn: &mut PgConnection, name: &str, number: u32) -> Resul
 async fn older_nodes(conn: &mut PgConnection, number: u32) -> Result<Vec<String>, StoreError> {
     let sql = "SELECT card::jsonb ->> 'name' FROM anthill.nodes
                WHERE coalesce((card::jsonb -> 'formats' ->> $1)::integer, 0) < $2 ORDER BY 1";
-    let rows = conn.query(sql, &[&FORMAT, &number.cast_signed()]).await?;
+    let rows = conn.query(sql, &[&FORMAT_KEY, &number.cast_signed()]).await?;
     Ok(rows.iter().map(|row| row.get(0)).collect())
 }
 

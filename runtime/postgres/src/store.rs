@@ -15,8 +15,8 @@ use anthill_contracts::job::event::{BASE_FORMAT, Frame};
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::cluster::StoreFuture;
 use anthill_contracts::ports::store::{
-    Append, AuditReport, BlobStore, Close, Costs, Durable, JournalSnapshot, JournalStore, Lease,
-    ReclaimedStorage, StoreError,
+    Append, AuditReport, BlobStore, Close, DurabilityFuture, JournalSnapshot, JournalStore, Lease,
+    ModelCosts, ReclaimedStorage, StoreError,
 };
 use anthill_store::journal::{AppendRejection, FrameHeader, reused_outputs};
 use anthill_store::metrics::{REMOVED_BYTES, REMOVED_JOBS};
@@ -29,10 +29,10 @@ use tracing::warn;
 
 use self::batch::PreparedFrame;
 use self::blobs::PackedBlob;
-use self::projector::{Failures, ProjectionRequest, Projector};
+use self::projector::{ProjectionFailures, ProjectionRequest, Projector};
 use self::writer::{AppendQueue, PgWriter, PgWriterState};
 use crate::Database;
-use crate::columns::{self, bigint, key, number, single_row};
+use crate::columns::{self, bigint, job_id_param, read_u64, single_row};
 
 mod audit;
 mod backlog;
@@ -86,7 +86,7 @@ impl PgStore {
         let (queue, queued) = AppendQueue::new();
         let (requests, requested) = mpsc::channel(REQUESTS_MAX);
         let writer = PgWriter {
-            db: db.reserved().patient(),
+            db: db.with_reserved_pool().patient(),
             clock: Arc::clone(&clock),
             author,
             written: Arc::clone(&writer_state),
@@ -123,7 +123,7 @@ impl PgStore {
     }
 
     /// Waits until the read models include all current frames of these jobs.
-    async fn project(&self, jobs: Vec<JobId>) -> Result<Failures, StoreError> {
+    async fn project(&self, jobs: Vec<JobId>) -> Result<ProjectionFailures, StoreError> {
         let stopped = || StoreError::Stopped {
             detail: "the projector has ended".to_owned(),
         };
@@ -204,7 +204,7 @@ impl JournalStore for PgStore {
         )
     }
 
-    fn enqueue(&self, append: Append) -> StoreFuture<'_, Durable> {
+    fn enqueue(&self, append: Append) -> StoreFuture<'_, DurabilityFuture> {
         Box::pin(async move { self.shared.queue.push(Some(self.prepare(append).await?)).await })
     }
 
@@ -244,7 +244,7 @@ impl JournalStore for PgStore {
                 .db
                 .query(
                     "SELECT anthill.remove_job($1, $2)",
-                    &[&key(&job_id), &bigint(last_seq)],
+                    &[&job_id_param(&job_id), &bigint(last_seq)],
                 )
                 .await?;
             let last = single_row(&rows)
@@ -284,7 +284,7 @@ impl BlobStore for PgStore {
 }
 
 impl Engine for PgStore {
-    fn add_costs(&self, hour: Timestamp, tenant: TenantId, costs: Costs) -> StoreFuture<'_, ()> {
+    fn add_costs(&self, hour: Timestamp, tenant: TenantId, costs: ModelCosts) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             let sql = "INSERT INTO anthill.spending AS s VALUES ('', $1, $2, $3::text::numeric[])
                        ON CONFLICT (job_id, hour, tenant) DO UPDATE SET costs = anthill.add_costs(s.costs, excluded.costs)";
@@ -297,7 +297,7 @@ impl Engine for PgStore {
     }
 
     fn failure(&self) -> Option<StoreError> {
-        let has_ended = self.shared.queue.is_abandoned() || self.shared.requests.is_closed();
+        let has_ended = self.shared.queue.has_writer_ended() || self.shared.requests.is_closed();
         has_ended.then(|| StoreError::Stopped {
             detail: "its writer or its projector has panicked".to_owned(),
         })
@@ -359,9 +359,9 @@ impl Engine for PgStore {
             let end = bigint(seqs.end);
             let rows = self
                 .db
-                .query(sql, &[&key(&job_id), &start, &end, &self.shared.author])
+                .query(sql, &[&job_id_param(&job_id), &start, &end, &self.shared.author])
                 .await?;
-            Ok(rows.iter().map(|row| number(row, 0)).collect())
+            Ok(rows.iter().map(|row| read_u64(row, 0)).collect())
         })
     }
 
@@ -380,7 +380,10 @@ impl Engine for PgStore {
         Box::pin(async move {
             let sql = "SELECT unnest($1) EXCEPT SELECT job_id FROM anthill.journals WHERE job_id = ANY ($1) AND seq > 0
                        EXCEPT SELECT job_id FROM anthill.frames WHERE job_id = ANY ($1) AND seq = 1";
-            let rows = self.db.query(sql, &[&columns::column(&jobs, key)]).await?;
+            let rows = self
+                .db
+                .query(sql, &[&columns::array_param(&jobs, job_id_param)])
+                .await?;
             rows.iter().map(|row| columns::job_id(row, 0)).collect()
         })
     }

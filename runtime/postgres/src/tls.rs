@@ -45,7 +45,7 @@ impl TlsOptions {
     pub(crate) fn connector(&self) -> Result<MakeRustlsConnect, StoreError> {
         let provider = ring::default_provider();
         let custom_roots = match &self.roots {
-            Some(file) => certificates("sslrootcert", file)?,
+            Some(file) => read_certificates("sslrootcert", file)?,
             None => Vec::new(),
         };
         let roots = if self.check != CertVerification::Nothing && self.roots.is_none() {
@@ -64,7 +64,7 @@ impl TlsOptions {
             custom_roots,
             algorithms: provider.signature_verification_algorithms,
         };
-        let identity = self.identity(&provider)?;
+        let identity = self.client_identity(&provider)?;
         let builder = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()
             .map_err(unusable)?
@@ -80,7 +80,7 @@ impl TlsOptions {
 
     /// Reads the client's certificate and key and checks that they match. `rustls`'s check is not used, because it
     /// rejects X.509 version 1.
-    fn identity(&self, provider: &CryptoProvider) -> Result<Option<CertifiedKey>, StoreError> {
+    fn client_identity(&self, provider: &CryptoProvider) -> Result<Option<CertifiedKey>, StoreError> {
         let Some(file) = &self.certificate else {
             return match self.key {
                 Some(_) => Err(unusable(
@@ -89,7 +89,7 @@ impl TlsOptions {
                 None => Ok(None),
             };
         };
-        let chain = certificates("sslcert", file)?;
+        let chain = read_certificates("sslcert", file)?;
         let key_file = self.key.as_ref().unwrap_or(file);
         let invalid = |why: String| {
             unusable(format!(
@@ -116,7 +116,7 @@ impl TlsOptions {
     }
 }
 
-fn certificates(option: &str, file: &str) -> Result<Vec<CertificateDer<'static>>, StoreError> {
+fn read_certificates(option: &str, file: &str) -> Result<Vec<CertificateDer<'static>>, StoreError> {
     let read = CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
     read.map_err(|error| unusable(format!("cannot read `{option}` `{file}`: {error}")))
 }

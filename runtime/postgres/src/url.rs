@@ -62,7 +62,7 @@ impl DatabaseUrl {
         let parameters = Parameters::new(rest, &variables)?;
         let mut config = parameters.config()?;
         if !user.is_empty() {
-            config.user(decoded(user));
+            config.user(percent_decode(user));
         }
         if !password.is_empty() {
             config.password(percent_decode_str(password).collect::<Vec<u8>>());
@@ -161,7 +161,7 @@ fn set_defaults(config: &mut Config) {
         .target_session_attrs(TargetSessionAttrs::ReadWrite);
 }
 
-fn decoded(text: &str) -> String {
+fn percent_decode(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 

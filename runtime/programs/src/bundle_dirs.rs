@@ -58,7 +58,7 @@ impl BundleDirs {
             if used.contains_key(&folder) || !is_bundle_dir(&folder) {
                 continue;
             }
-            let of_folder = bytes_below(&folder);
+            let of_folder = total_size(&folder);
             if !dry_run && let Err(error) = fs::remove_dir_all(&folder) {
                 // A directory that needs manual cleanup must not block the removal of others.
                 tracing::warn!(folder = %folder.display(), %error, "failed to remove a bundle's files");
@@ -86,10 +86,10 @@ fn is_bundle_dir(folder: &Path) -> bool {
 }
 
 /// Returns the total size of all files under `folder`.
-fn bytes_below(folder: &Path) -> u64 {
+fn total_size(folder: &Path) -> u64 {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let bytes = entries.map(|entry| match entry.metadata() {
-        Ok(about) if about.is_dir() => bytes_below(&entry.path()),
+        Ok(about) if about.is_dir() => total_size(&entry.path()),
         Ok(about) => about.len(),
         Err(_) => 0,
     });

@@ -32,7 +32,7 @@ impl SandboxEnforcement {
 
     /// Whether both file and network access are restricted, as required for running commands that a model
     /// wrote.
-    pub(crate) const fn confines(self) -> bool {
+    pub(crate) const fn confines_commands(self) -> bool {
         self.files && self.network
     }
 

@@ -5,7 +5,7 @@
 
 use std::io;
 
-use anthill_contracts::ports::program::{Exit, Network};
+use anthill_contracts::ports::program::{Network, ProgramExit};
 use rustix::io::Errno;
 
 use crate::confinement::SandboxEnforcement;
@@ -20,7 +20,7 @@ const LINE_BYTES_MAX: usize = 512;
 const NOT_EXECUTABLE: i32 = 126;
 
 /// Keywords in the description of an exceeded limit, each with its hint. The first match applies.
-const LIMITS: [(&str, &str); 5] = [
+const LIMIT_HINTS: [(&str, &str); 5] = [
     (
         "container",
         "give the container or service more memory, or run fewer programs at once with `serve.at_once`",
@@ -31,26 +31,26 @@ const LIMITS: [(&str, &str); 5] = [
     ("more than", "raise `may.disk_mib`"),
 ];
 
-const NOEXEC: &str = "its directory is mounted `noexec`, so no file there can run; mount it with `exec`";
+const NOEXEC_HINT: &str = "its directory is mounted `noexec`, so no file there can run; mount it with `exec`";
 
-const DENIED: &[&str] = &[
+const DENIED_SYMPTOMS: &[&str] = &[
     "Permission denied",
     ": permission denied",
     "EACCES",
     "AccessDeniedException",
 ];
 
-const NOT_PERMITTED: &[&str] = &["Operation not permitted", "operation not permitted", "EPERM"];
+const NOT_PERMITTED_SYMPTOMS: &[&str] = &["Operation not permitted", "operation not permitted", "EPERM"];
 
-const ATTRIBUTES: &[&str] = &["chmod", "chown", "utime", "setting times"];
+const ATTRIBUTE_SYMPTOMS: &[&str] = &["chmod", "chown", "utime", "setting times"];
 
-const OWN_PROCESS: &[&str] = &["/proc/", "uv_resident_set_memory"];
+const PROC_SYMPTOMS: &[&str] = &["/proc/", "uv_resident_set_memory"];
 
 /// Error texts from Python's shared semaphores and Node's listing of network interfaces. No setting allows
 /// either.
-const UNAVAILABLE: &[&str] = &["_multiprocessing.SemLock(", "uv_interface_addresses"];
+const UNAVAILABLE_SYMPTOMS: &[&str] = &["_multiprocessing.SemLock(", "uv_interface_addresses"];
 
-const OFFLINE: &[&str] = &[
+const OFFLINE_SYMPTOMS: &[&str] = &[
     "name resolution",
     "Name or service not known",
     "Could not resolve",
@@ -71,7 +71,7 @@ const OFFLINE: &[&str] = &[
     "host not allowed",
 ];
 
-const MISSING_MODULE: &[&str] = &[
+const MISSING_MODULE_SYMPTOMS: &[&str] = &[
     "No module named",
     "Cannot find module",
     "Cannot find package",
@@ -83,7 +83,7 @@ const MISSING_MODULE: &[&str] = &[
 
 /// Further error texts with their hints: limits that the kernel enforces by failing a system call, and git
 /// failing without the user's home directory.
-const OTHERS: [(&[&str], &str); 5] = [
+const OTHER_HINTS: [(&[&str], &str); 5] = [
     (
         &[
             "MemoryError\n",
@@ -159,7 +159,7 @@ impl FailureAdvisor {
         let advice = match (Errno::from_io_error(&error), &self.script_problem) {
             (Some(Errno::NOENT | Errno::NOEXEC), Some(flaw)) => return io::Error::other(flaw.clone()),
             (Some(Errno::NOEXEC), None) => "a script needs a first line such as `#!/bin/sh`",
-            (Some(Errno::ACCESS), _) if self.is_noexec => NOEXEC,
+            (Some(Errno::ACCESS), _) if self.is_noexec => NOEXEC_HINT,
             (Some(Errno::ACCESS), _) if self.enforcement.files => {
                 "if it is executable, the sandbox hides it or its interpreter: add the directory to `may.read`"
             }
@@ -169,14 +169,14 @@ impl FailureAdvisor {
     }
 
     /// Returns the hint for a program that has exited.
-    pub(crate) fn hint_for_exit(&self, exit: &Exit) -> Option<String> {
+    pub(crate) fn hint_for_exit(&self, exit: &ProgramExit) -> Option<String> {
         if let Some(excess) = &exit.excess {
-            let limit = LIMITS.iter().find(|(word, _)| excess.contains(word));
+            let limit = LIMIT_HINTS.iter().find(|(word, _)| excess.contains(word));
             return limit.map(|(_, advice)| (*advice).to_owned());
         }
         match exit.code {
             Some(0) => None,
-            Some(NOT_EXECUTABLE) if self.is_noexec => Some(NOEXEC.to_owned()),
+            Some(NOT_EXECUTABLE) if self.is_noexec => Some(NOEXEC_HINT.to_owned()),
             Some(NOT_EXECUTABLE) if self.enforcement.files && self.script_problem.is_none() => Some(
                 "in the sandbox, running a file outside the system directories requires `may.read`"
                     .to_owned(),
@@ -196,15 +196,15 @@ impl FailureAdvisor {
 
     fn hint_for_text(&self, text: &str) -> Option<&'static str> {
         let shows = |symptoms: &[&str]| symptoms.iter().any(|symptom| text.contains(symptom));
-        let is_blocked = self.enforcement.network && shows(NOT_PERMITTED);
-        let is_offline = self.enforcement.network && !self.network.is_open() && shows(OFFLINE);
-        let is_denied = self.enforcement.files && shows(DENIED);
-        if self.enforcement.files && shows(UNAVAILABLE) {
+        let is_blocked = self.enforcement.network && shows(NOT_PERMITTED_SYMPTOMS);
+        let is_offline = self.enforcement.network && !self.network.is_open() && shows(OFFLINE_SYMPTOMS);
+        let is_denied = self.enforcement.files && shows(DENIED_SYMPTOMS);
+        if self.enforcement.files && shows(UNAVAILABLE_SYMPTOMS) {
             return Some(
                 "the sandbox blocks `/dev/shm` and the list of network interfaces, whatever `may` allows",
             );
         }
-        if is_blocked && shows(ATTRIBUTES) {
+        if is_blocked && shows(ATTRIBUTE_SYMPTOMS) {
             return Some(
                 "the sandbox changes modes, owners and times only where a program may write; `may.attributes` allows it everywhere",
             );
@@ -219,7 +219,7 @@ impl FailureAdvisor {
                 "the sandbox allows only the hosts in `may.network`, through the proxy in `HTTPS_PROXY`",
             );
         }
-        if is_denied && shows(OWN_PROCESS) {
+        if is_denied && shows(PROC_SYMPTOMS) {
             return Some(
                 "the sandbox hides `/proc`; only a program's first process can read its own statistics: add `/proc/self` to \
                  `may.read`, and in a script start the command with `exec`",
@@ -235,10 +235,10 @@ impl FailureAdvisor {
                 "the sandbox blocks local sockets and some system calls, whatever `may.network` allows",
             );
         }
-        if self.enforcement.files && shows(MISSING_MODULE) {
+        if self.enforcement.files && shows(MISSING_MODULE_SYMPTOMS) {
             return Some("if it is installed, the sandbox may hide it: add its directory to `may.read`");
         }
-        let other = OTHERS.iter().find(|(symptoms, _)| shows(symptoms));
+        let other = OTHER_HINTS.iter().find(|(symptoms, _)| shows(symptoms));
         other.map(|(_, advice)| *advice)
     }
 }

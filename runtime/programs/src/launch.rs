@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::program::{Network, Permits, Process, Program, ProgramFiles, Variables};
+use anthill_contracts::ports::program::{Network, Permits, Process, Program, ProgramEnv, ProgramFiles};
 use anthill_contracts::ports::workspace::{SandboxView, StartError};
 use anthill_text::redact::Redactor;
 use tokio::process::Command;
@@ -21,7 +21,7 @@ use crate::sandbox::ProgramPaths;
 use crate::script::ScriptInfo;
 use crate::spawn::SpawnedChild;
 use crate::traces::{Insider, InsiderLoop, ProcessTraces};
-use crate::{PRIVATE, ProgramHost, is_noexec, java, secrets, start_failure};
+use crate::{PRIVATE_DIR, ProgramHost, is_noexec, java, secrets, start_failure};
 
 /// The workspace in which a program runs.
 #[derive(Clone, Copy)]
@@ -38,7 +38,7 @@ impl ProgramHost {
         &self,
         program: &Program,
         files: &ProgramFiles,
-        variables: &Variables,
+        variables: &ProgramEnv,
         site: LaunchSite<'_>,
     ) -> Result<Box<dyn Process>, StartError> {
         let name = program.argv.first().map_or("", String::as_str);
@@ -49,7 +49,7 @@ impl ProgramHost {
             ..refused(io::Error::other(detail))
         })?;
         let marks = self.reaper.ensure_running().map_err(refused)?;
-        let scratch = self.scratches.make().map_err(refused)?;
+        let scratch = self.scratches.create().map_err(refused)?;
         // The scratch directory's name makes the program's `MARK` value unique.
         let mark = format!("{marks}{}", scratch.name());
         let path = self.executable(name, &folder);
@@ -61,7 +61,7 @@ impl ProgramHost {
             LaunchSite::Copy(directory) => (Some(directory), vec![directory.to_owned()]),
             LaunchSite::View(view) => (
                 Some(&*view.path),
-                vec![view.files.clone(), view.state.join(PRIVATE)],
+                vec![view.files.clone(), view.state.join(PRIVATE_DIR)],
             ),
         };
         let places = ProgramPaths {

@@ -17,7 +17,7 @@ use std::{fs, io};
 use anthill_contracts::fault::{AgentFailure, is_out_of_descriptors};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::workspace;
-use anthill_contracts::ports::program::{Process, Program, ProgramFiles, Programs, Variables};
+use anthill_contracts::ports::program::{Process, Program, ProgramEnv, ProgramFiles, Programs};
 use anthill_contracts::ports::workspace::{SandboxView, StartError, WorkDirectory, WorkspacePrograms};
 use anthill_contracts::secret::{SecretRef, Vault};
 use anthill_text::network::NetworkRules;
@@ -71,7 +71,7 @@ const GIT_CONFIG: &str = "/etc/gitconfig";
 const GIT_SETTINGS: (&str, &str) = ("GIT_CONFIG_PARAMETERS", "'maintenance.auto=false'");
 
 /// The subdirectory of a view's state that contains its home and temporary directories.
-const PRIVATE: &str = "private";
+const PRIVATE_DIR: &str = "private";
 
 /// Maximum size of a secret file.
 const SECRET_BYTES_MAX: u64 = 64 * 1024;
@@ -122,7 +122,7 @@ impl ProgramHost {
     /// Hides `data_dir` from programs, except for their own files. This applies even if it is inside a directory that
     /// all programs can read, such as `/opt`.
     #[must_use]
-    pub fn hiding(mut self, data_dir: PathBuf) -> Self {
+    pub fn with_hidden_dir(mut self, data_dir: PathBuf) -> Self {
         self.hidden = data_dir;
         self
     }
@@ -136,7 +136,7 @@ impl ProgramHost {
 
     /// Returns the number and total size in bytes of the bundle directories that no program has used since
     /// the last `remove_unused`. Blocks on disk I/O.
-    pub fn unused(&self) -> io::Result<(u64, u64)> {
+    pub fn unused_bundle_dirs(&self) -> io::Result<(u64, u64)> {
         self.bundle_dirs.sweep(true)
     }
 
@@ -147,7 +147,7 @@ impl ProgramHost {
     }
 
     /// Whether `name` is an absolute path to a file or the name of an executable in `path`.
-    pub fn has(name: &str, path: Option<&OsString>) -> bool {
+    pub fn program_exists(name: &str, path: Option<&OsString>) -> bool {
         if name.contains('/') {
             // A relative path is resolved against the bundle's directory, which is unknown here.
             return Path::new(name).is_absolute() && Path::new(name).is_file();
@@ -247,7 +247,7 @@ impl Programs for ProgramHost {
         &self,
         program: &Program,
         files: &ProgramFiles,
-        variables: &Variables,
+        variables: &ProgramEnv,
     ) -> Result<Box<dyn Process>, AgentFailure> {
         Ok(self.launch(program, files, variables, LaunchSite::Bundle)?)
     }
@@ -258,7 +258,7 @@ impl WorkspacePrograms for ProgramHost {
         self.checkouts.remove_stale();
         // In a container, the data directory may be the only writable one.
         let made = self.bundle_dirs.prepare(&ProgramFiles::default());
-        let made = made.and_then(|_| self.checkouts.make().or_else(|_| self.scratches.make()));
+        let made = made.and_then(|_| self.checkouts.create().or_else(|_| self.scratches.create()));
         Ok(Box::new(
             made.map_err(|error| start_failure("a command", &error))?,
         ))
@@ -266,7 +266,7 @@ impl WorkspacePrograms for ProgramHost {
 
     fn confines(&self, program: &Program) -> bool {
         self.sandbox()
-            .is_ok_and(|sandbox| sandbox.enforcement(&program.may).confines())
+            .is_ok_and(|sandbox| sandbox.enforcement(&program.may).confines_commands())
     }
 
     fn start_in(
@@ -274,7 +274,7 @@ impl WorkspacePrograms for ProgramHost {
         directory: &Path,
         program: &Program,
         files: &ProgramFiles,
-        variables: &Variables,
+        variables: &ProgramEnv,
     ) -> Result<Box<dyn Process>, AgentFailure> {
         Ok(self.launch(program, files, variables, LaunchSite::Copy(directory))?)
     }
@@ -284,7 +284,7 @@ impl WorkspacePrograms for ProgramHost {
         view: &SandboxView,
         program: &Program,
         files: &ProgramFiles,
-        variables: &Variables,
+        variables: &ProgramEnv,
     ) -> Result<Box<dyn Process>, StartError> {
         self.launch(program, files, variables, LaunchSite::View(view))
     }

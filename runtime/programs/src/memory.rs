@@ -13,7 +13,7 @@ use std::{fs, thread};
 use rustix::process::{Pid, Signal, kill_process, setpriority_process};
 
 use crate::traces::HIGHEST_PRIORITY;
-use crate::watchdog::{ProcessStat, ids, kill_reasons, processes, resident_bytes, with_descendants};
+use crate::watchdog::{ProcessStat, ids, kill_reasons, list_processes, resident_bytes, with_descendants};
 
 const MIB: u64 = 1024 * 1024;
 
@@ -30,7 +30,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The pause between checks while memory is low but the children are not the cause.
-const PAUSE_WITHOUT_CAUSE: Duration = Duration::from_millis(100);
+const PAUSE_WITHOUT_CULPRIT: Duration = Duration::from_millis(100);
 
 /// Cgroup v1 reports a number above this if there is no limit.
 const UNLIMITED: u64 = 1 << 60;
@@ -113,13 +113,13 @@ pub fn guard_memory() {
         let Some(cgroup) = Cgroup::current() else { return };
         // The thread ends with the process.
         let builder = thread::Builder::new().name("memory".to_owned());
-        if let Err(error) = builder.spawn(move || guard(cgroup)) {
+        if let Err(error) = builder.spawn(move || run_guard(cgroup)) {
             tracing::warn!(%error, "the total memory of child processes is not monitored");
         }
     });
 }
 
-fn guard(mut cgroup: Cgroup) {
+fn run_guard(mut cgroup: Cgroup) {
     // Only a privileged process may raise its priority.
     let _ = setpriority_process(None, HIGHEST_PRIORITY);
     loop {
@@ -135,7 +135,7 @@ fn guard(mut cgroup: Cgroup) {
 
 /// Kills the largest child with its descendants, and returns the pause before the next check.
 fn kill_largest_child(limit_bytes: u64) -> Duration {
-    let all = processes();
+    let all = list_processes();
     let children = all.iter().filter(|process| process.is_own_child());
     let sized: Vec<(i32, Vec<ProcessStat>)> = children
         .map(|child| {
@@ -148,7 +148,7 @@ fn kill_largest_child(limit_bytes: u64) -> Duration {
     let total: u64 = sized.iter().map(|(_, family)| resident_bytes(family)).sum();
     let largest = sized.iter().max_by_key(|(_, family)| resident_bytes(family));
     let Some((child, family)) = largest.filter(|_| total >= limit_bytes / NEGLIGIBLE_DIVISOR) else {
-        return PAUSE_WITHOUT_CAUSE;
+        return PAUSE_WITHOUT_CULPRIT;
     };
     let limit_mib = limit_bytes / MIB;
     if let Some(reason) = kill_reasons().get(child) {
@@ -175,7 +175,7 @@ fn kill_largest_child(limit_bytes: u64) -> Duration {
 /// kill the next largest child too.
 fn wait_for_exit(killed: &[Pid]) {
     for _ in 0..PAUSE_MAX.as_millis() / PAUSE_MIN.as_millis() {
-        let mut living = processes();
+        let mut living = list_processes();
         living.retain(|process| !process.is_zombie);
         if !ids(&living).iter().any(|process| killed.contains(process)) {
             return;

@@ -214,7 +214,7 @@ async fn respond(
         slot.send(tunnel(hyper::upgrade::on(&mut request), server).boxed());
         return Ok(Response::new(EitherBody::Right(UnsyncBoxBody::default())));
     }
-    let request = for_origin(request, &url).map_err(|error| failed(&error))?;
+    let request = rewrite_for_origin(request, &url).map_err(|error| failed(&error))?;
     let (reply, replied) = oneshot::channel();
     slot.send(forward(request, server, reply).boxed());
     let response = replied.await.map_err(|_| failed(&"the connection was closed"))?;
@@ -225,7 +225,10 @@ async fn respond(
 }
 
 /// Rewrites a request for the origin server. `Host` is replaced, so that it names the host that was checked.
-fn for_origin(mut request: Request<Incoming>, url: &Url) -> Result<Request<Incoming>, hyper::http::Error> {
+fn rewrite_for_origin(
+    mut request: Request<Incoming>,
+    url: &Url,
+) -> Result<Request<Incoming>, hyper::http::Error> {
     let path = request.uri().path();
     *request.uri_mut() = match request.uri().query() {
         Some(query) => format!("{path}?{query}").parse()?,

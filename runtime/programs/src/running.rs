@@ -10,7 +10,9 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anthill_contracts::ports::program::{Exit, ModelEndpoint, Permits, Process, ProcessEvent, ProgramInput};
+use anthill_contracts::ports::program::{
+    ModelEndpoint, Permits, Process, ProcessEvent, ProgramExit, ProgramInput,
+};
 use anthill_text::redact::Redactor;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -366,7 +368,7 @@ impl SandboxedProcess {
             }
             other => other,
         };
-        let exit = Exit {
+        let exit = ProgramExit {
             code: status.and_then(|status| status.code()),
             signal: status.and_then(|status| status.signal()),
             excess,
@@ -375,7 +377,7 @@ impl SandboxedProcess {
             hint: None,
         };
         let hint = self.advisor.hint_for_exit(&exit);
-        ProcessEvent::Ended(Exit { hint, ..exit })
+        ProcessEvent::Ended(ProgramExit { hint, ..exit })
     }
 
     /// Describes the violation if the program wrote a file above the size limit. The kernel normally kills it

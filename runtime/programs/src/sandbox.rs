@@ -112,7 +112,7 @@ const SYSTEM_PATHS: [&str; 50] = [
 ];
 
 /// Names that runtimes look up in all ancestors of a program's directory: version files and Node packages.
-const INHERITED: [&str; 5] = [
+const ANCESTOR_LOOKUP_NAMES: [&str; 5] = [
     ".node-version",
     ".python-version",
     ".ruby-version",
@@ -121,7 +121,7 @@ const INHERITED: [&str; 5] = [
 ];
 
 /// Interpreters on `PATH` whose installations every program may read, even if they are symlinks to another directory.
-const ON_PATH: [&str; 3] = ["java", "node", "python3"];
+const PATH_INTERPRETERS: [&str; 3] = ["java", "node", "python3"];
 
 type FsAccess = BitFlags<AccessFs>;
 
@@ -185,7 +185,7 @@ pub(crate) struct Spawner {
 impl Spawner {
     /// Moves this thread into a new network namespace and applies the filter, or leaves both to a launcher if it lacks
     /// the privilege.
-    fn isolating(may: &Permits, landlock: ABI, launcher: Option<Launcher>) -> io::Result<Self> {
+    fn with_network_namespace(may: &Permits, landlock: ABI, launcher: Option<Launcher>) -> io::Result<Self> {
         let error = match namespace::enter() {
             Ok(listener) => {
                 SyscallFilter::new(may, landlock)?
@@ -202,7 +202,7 @@ impl Spawner {
         };
         match launcher.or_else(|| Launcher::new(may, landlock)) {
             Some(launcher) if error.kind() == io::ErrorKind::PermissionDenied => Ok(Self {
-                launcher: Some(launcher.isolating()),
+                launcher: Some(launcher.with_network_namespace()),
                 ..Self::default()
             }),
             _ => Err(namespace::isolation_error(error)),
@@ -234,13 +234,14 @@ impl Sandbox {
         let hidden = fs::canonicalize(hidden)?;
         let home = home.and_then(|home| fs::canonicalize(home).ok());
         let mut read: Vec<PathBuf> = SYSTEM_PATHS.iter().map(PathBuf::from).collect();
-        read.extend(runtimes::settings(Path::new("/etc")));
+        read.extend(runtimes::settings_paths(Path::new("/etc")));
         let mut environments = Vec::new();
         let mut linked = Vec::new();
         let mut base_links = BTreeMap::new();
         let folders = search.map(std::env::split_paths).into_iter().flatten();
         for folder in folders.filter(|folder| folder.is_absolute()) {
-            let roots = ON_PATH.map(|name| runtimes::roots(&folder.join(name), home.as_deref()));
+            let roots =
+                PATH_INTERPRETERS.map(|name| runtimes::install_prefixes(&folder.join(name), home.as_deref()));
             read.extend(
                 roots
                     .iter()
@@ -249,7 +250,7 @@ impl Sandbox {
             );
             let [.., of_python] = roots;
             environments.extend(of_python);
-            for name in ON_PATH {
+            for name in PATH_INTERPRETERS {
                 view::add_links(&folder.join(name), &mut base_links);
             }
             read.extend(runtimes::sibling_paths(&folder));
@@ -268,7 +269,7 @@ impl Sandbox {
             view::add_links(path, &mut base_links);
         }
         let base_names = read;
-        let mut base_paths = outermost(base_names.iter().cloned());
+        let mut base_paths = outermost_paths(base_names.iter().cloned());
         let read = base_paths
             .iter()
             .flat_map(|place| without_hidden(place.clone(), &hidden));
@@ -304,7 +305,7 @@ impl Sandbox {
         if let Some(starter) = known.get() {
             return Ok(starter);
         }
-        let made = SyscallFilter::new(may, self.landlock)?.starter()?;
+        let made = SyscallFilter::new(may, self.landlock)?.into_starter()?;
         Ok(known.get_or_init(|| made))
     }
 
@@ -340,7 +341,7 @@ impl Sandbox {
         let (answer, answered) = sync_channel(1);
         let restrict = move || {
             let mut spawner = if has_host_list {
-                Spawner::isolating(&may, landlock, launcher)?
+                Spawner::with_network_namespace(&may, landlock, launcher)?
             } else {
                 Spawner {
                     launcher,
@@ -399,7 +400,7 @@ impl Sandbox {
         let mut grants = Grants::default();
         // `/proc/self` resolves to this process, whose environment contains secrets.
         let own = fs::canonicalize("/proc/self").ok();
-        for place in outermost(may.read.iter().chain(&may.write).cloned()) {
+        for place in outermost_paths(may.read.iter().chain(&may.write).cloned()) {
             if own.as_ref().is_some_and(|own| place.starts_with(own)) {
                 grants.reads_own_process = true;
                 continue;
@@ -423,7 +424,7 @@ impl Sandbox {
         let interpreters: Vec<PathBuf> = environments.map(|root| root.join("bin/python")).collect();
         for executable in paths.executables.iter().chain(&interpreters) {
             grants.reads_own_process |= own_process::is_needed_by(executable);
-            for root in runtimes::roots(executable, home) {
+            for root in runtimes::install_prefixes(executable, home) {
                 // The hidden directory contains bundle files, uploads and programs' output, none of which is trusted as
                 // a runtime.
                 if !root.starts_with(&self.hidden) && !self.environments.contains(&root) {
@@ -439,7 +440,7 @@ impl Sandbox {
                 .listed
                 .extend(listed.filter(|place| !place.starts_with(&self.hidden)));
         }
-        grants.read.extend(inherited(paths.bundle));
+        grants.read.extend(ancestor_files(paths.bundle));
         grants
     }
 
@@ -464,7 +465,7 @@ impl Sandbox {
         let own = [paths.bundle, paths.scratch].into_iter().chain(paths.workspace);
         let own: Vec<PathBuf> = own.map(Path::to_owned).collect();
         let all = [&self.base_paths[..], &grants.read, &grants.listed, &own].concat();
-        Some(Launcher::new(may, self.landlock)?.narrowing(all))
+        Some(Launcher::new(may, self.landlock)?.with_readable_paths(all))
     }
 
     /// Builds the program's Landlock ruleset.
@@ -511,11 +512,11 @@ const fn has_host_list(may: &Permits) -> bool {
 /// Returns the canonical paths of the `ANCESTOR_LOOKUP_NAMES` found in the ancestors of `folder`. A symlink
 /// counts only if its target also has such a name, because the link may come from an untrusted checkout that
 /// contains the data directory.
-fn inherited(folder: &Path) -> impl Iterator<Item = PathBuf> {
+fn ancestor_files(folder: &Path) -> impl Iterator<Item = PathBuf> {
     let above = folder.ancestors().skip(1);
-    let found = above.flat_map(|folder| INHERITED.map(|name| folder.join(name)));
+    let found = above.flat_map(|folder| ANCESTOR_LOOKUP_NAMES.map(|name| folder.join(name)));
     let resolved = found.filter(|path| path.exists()).flat_map(fs::canonicalize);
-    resolved.filter(|real| INHERITED.contains(&runtimes::name(real)))
+    resolved.filter(|real| ANCESTOR_LOOKUP_NAMES.contains(&runtimes::name(real)))
 }
 
 fn sandbox_error(error: &RulesetError) -> io::Error {
@@ -524,7 +525,7 @@ fn sandbox_error(error: &RulesetError) -> io::Error {
 
 /// Canonicalizes the paths that exist and drops any that are inside another. Every rule costs kernel time at each
 /// program start.
-fn outermost(places: impl Iterator<Item = PathBuf>) -> Vec<PathBuf> {
+fn outermost_paths(places: impl Iterator<Item = PathBuf>) -> Vec<PathBuf> {
     // Resolve symlinks, because `/bin` usually is one.
     let mut places: Vec<PathBuf> = places.filter_map(|place| fs::canonicalize(place).ok()).collect();
     places.sort_unstable();
@@ -609,7 +610,7 @@ fn enforced_by(landlock: ABI, is_filtered: bool) -> SandboxEnforcement {
 /// Detects the restrictions that this machine enforces by applying them to temporary threads.
 pub fn enforcement() -> SandboxEnforcement {
     let landlock = detect_landlock_abi();
-    let starter = SyscallFilter::new(&Permits::default(), landlock).and_then(SyscallFilter::starter);
+    let starter = SyscallFilter::new(&Permits::default(), landlock).and_then(SyscallFilter::into_starter);
     enforced_by(landlock, starter.is_ok_and(|starter| starter.is_filtered()))
 }
 
@@ -620,7 +621,7 @@ pub fn check_host_lists() -> io::Result<()> {
         ..Permits::default()
     };
     let checking = thread::Builder::new().spawn(move || {
-        let launcher = Spawner::isolating(&may, detect_landlock_abi(), None)?.launcher;
+        let launcher = Spawner::with_network_namespace(&may, detect_landlock_abi(), None)?.launcher;
         launcher.map_or(Ok(()), |launcher| launcher.check())
     })?;
     let checked = checking.join();

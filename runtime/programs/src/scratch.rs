@@ -70,10 +70,10 @@ impl ScratchPool {
     }
 
     /// Creates a scratch directory for one program.
-    pub(crate) fn make(self: &Arc<Self>) -> io::Result<ProgramScratchDir> {
+    pub(crate) fn create(self: &Arc<Self>) -> io::Result<ProgramScratchDir> {
         let free = self.lock().free.pop();
-        let outer = free.map_or_else(|| self.folder_in(&self.root), Ok)?;
-        let folder = self.folder_in(outer.path())?;
+        let outer = free.map_or_else(|| self.create_private_dir(&self.root), Ok)?;
+        let folder = self.create_private_dir(outer.path())?;
         self.lock().used += 1;
         Ok(ProgramScratchDir {
             folders: Some((folder, outer)),
@@ -82,7 +82,7 @@ impl ScratchPool {
     }
 
     /// Creates a directory in `parent` that only this user can access.
-    fn folder_in(&self, parent: &Path) -> io::Result<TempDir> {
+    fn create_private_dir(&self, parent: &Path) -> io::Result<TempDir> {
         let prefix = format!("{}{}-", self.prefix, std::process::id());
         tempfile::Builder::new()
             .prefix(&prefix)
@@ -182,7 +182,7 @@ impl Drop for ProgramScratchDir {
 /// Removes a directory recursively, even if a program has removed the owner's permissions from parts of it.
 pub(crate) fn remove_all(folder: &Path) {
     let removed = fs::remove_dir_all(folder).or_else(|_| {
-        unlock(CWD, folder.as_os_str());
+        restore_permissions(CWD, folder.as_os_str());
         fs::remove_dir_all(folder)
     });
     if let Err(error) = removed {
@@ -192,7 +192,7 @@ pub(crate) fn remove_all(folder: &Path) {
 
 /// Recursively restores the owner's permissions on a directory. It works through open descriptors, because a leftover
 /// process could swap a directory for a symlink.
-fn unlock(parent: BorrowedFd<'_>, name: &OsStr) {
+fn restore_permissions(parent: BorrowedFd<'_>, name: &OsStr) {
     #[cfg(target_os = "linux")]
     let (access, descriptors) = (OFlags::PATH, "/proc/self/fd");
     #[cfg(not(target_os = "linux"))]
@@ -207,7 +207,7 @@ fn unlock(parent: BorrowedFd<'_>, name: &OsStr) {
     let entries = fs::read_dir(&path).into_iter().flatten().flatten();
     let names: Vec<OsString> = entries.map(|entry| entry.file_name()).collect();
     for name in names {
-        unlock(folder.as_fd(), &name);
+        restore_permissions(folder.as_fd(), &name);
     }
 }
 

@@ -12,7 +12,7 @@ const HEAD_BYTES: u64 = 256;
 /// Interpreters that treat a carriage return as part of a command.
 const SHELLS: [&str; 6] = ["ash", "bash", "dash", "ksh", "sh", "zsh"];
 
-const CRLF: &str = "the script has CR LF line endings; save it with LF";
+const CRLF_PROBLEM: &str = "the script has CR LF line endings; save it with LF";
 
 /// The result of inspecting a script.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -30,7 +30,7 @@ impl ScriptInfo {
             let error = operand.filter(|text| first_line(text).ends_with(b"\r"));
             return Self {
                 interpreter: None,
-                problem: error.map(|_| CRLF.to_owned()),
+                problem: error.map(|_| CRLF_PROBLEM.to_owned()),
             };
         }
         let mut head = Vec::new();
@@ -63,7 +63,7 @@ impl ScriptInfo {
             _ => return Self::default(),
         };
         if name.ends_with('\r') || (line.ends_with('\r') && is_shell(&interpreter)) {
-            return Self::with_problem(CRLF.to_owned());
+            return Self::with_problem(CRLF_PROBLEM.to_owned());
         }
         if !interpreter.is_absolute() || !interpreter.exists() {
             return Self::with_problem(format!(

@@ -17,14 +17,14 @@ pub(crate) struct SpawnedChild {
 }
 
 /// Maximum number of attempts to spawn a program whose executable is busy.
-pub(crate) const TRIES_MAX: u32 = 50;
+pub(crate) const ATTEMPTS_MAX: u32 = 50;
 
-/// Retries `start` while it fails because the executable is busy, up to [`TRIES_MAX`] attempts.
+/// Retries `start` while it fails because the executable is busy, up to [`ATTEMPTS_MAX`] attempts.
 pub(crate) fn retry_while_busy<T>(mut start: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let mut tries = 1;
     loop {
         match start() {
-            Err(error) if error.kind() == io::ErrorKind::ExecutableFileBusy && tries < TRIES_MAX => {
+            Err(error) if error.kind() == io::ErrorKind::ExecutableFileBusy && tries < ATTEMPTS_MAX => {
                 tries += 1;
                 std::thread::yield_now();
             }

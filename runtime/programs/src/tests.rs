@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use anthill_contracts::digest::Blob;
 use anthill_contracts::ports::clock::{Clock as _, SystemClock};
-use anthill_contracts::ports::program::{Exit, ProcessEvent, ProgramInput};
+use anthill_contracts::ports::program::{ProcessEvent, ProgramExit, ProgramInput};
 
 use super::*;
 use crate::reaper::MARK;
 use crate::running::{
     BUFFERED_BYTES_MAX, LINE_BYTES_MAX, OUTPUT_BYTES_MAX, SILENCE_MAX, STDERR_TAIL_BYTES_MAX,
 };
-use crate::spawn::{TRIES_MAX, retry_while_busy};
+use crate::spawn::{ATTEMPTS_MAX, retry_while_busy};
 
 #[cfg(target_os = "linux")]
 mod abuses;
@@ -58,9 +58,9 @@ fn line(text: &str) -> ProcessEvent {
 }
 
 fn code(code: i32) -> ProcessEvent {
-    ProcessEvent::Ended(Exit {
+    ProcessEvent::Ended(ProgramExit {
         code: Some(code),
-        ..Exit::default()
+        ..ProgramExit::default()
     })
 }
 
@@ -177,8 +177,8 @@ fn busy_executable_is_retried_up_to_the_limit() {
         });
         started.map_err(|error| error.kind())
     };
-    assert_eq!(start(TRIES_MAX - 1), Ok(()));
-    assert_eq!(start(TRIES_MAX), Err(io::ErrorKind::ExecutableFileBusy));
+    assert_eq!(start(ATTEMPTS_MAX - 1), Ok(()));
+    assert_eq!(start(ATTEMPTS_MAX), Err(io::ErrorKind::ExecutableFileBusy));
 }
 
 #[tokio::test]
@@ -392,7 +392,7 @@ async fn unused_bundle_files_are_removed() {
         started.expect("it starts")
     };
     let running = start();
-    for unused in [host.unused(), host.remove_unused()] {
+    for unused in [host.unused_bundle_dirs(), host.remove_unused()] {
         assert_eq!(unused.ok(), Some((1, 4)), "a killed process has left it");
     }
     assert_eq!(host.remove_unused().ok(), Some((0, 0)), "a program runs there");

@@ -124,7 +124,7 @@ impl InsiderLoop {
 }
 
 /// Returns the value of a process's [`MARK`] variable, if it can be read from `/proc`.
-pub(crate) fn mark_of(process: i32) -> Option<String> {
+pub(crate) fn read_mark(process: i32) -> Option<String> {
     let read = |of: PathBuf| {
         fs::read(of.join("environ"))
             .ok()

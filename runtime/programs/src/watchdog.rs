@@ -19,7 +19,7 @@ use anthill_contracts::ports::program::Permits;
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group, setpriority_process};
 
-use crate::traces::{HIGHEST_PRIORITY, ProcessTraces, mark_of};
+use crate::traces::{HIGHEST_PRIORITY, ProcessTraces, read_mark};
 
 /// The interval for sampling the machine's process count and free memory.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -29,10 +29,10 @@ const POLLS_PER_SCAN: u32 = 12;
 
 /// An early scan is triggered if the machine's process and thread count has grown by this much since the last
 /// scan.
-const FAST_PROCESSES: u64 = 64;
+const EARLY_SCAN_PROCESSES: u64 = 64;
 
 /// An early scan is triggered if free memory has dropped by this much since the last scan.
-const FAST_MEMORY_KIB: u64 = 256 * 1024;
+const EARLY_SCAN_MEMORY_KIB: u64 = 256 * 1024;
 
 /// Maximum number of files that a program may have in its directories.
 const FILES_MAX: usize = 100_000;
@@ -177,7 +177,7 @@ impl Watchdog {
     pub(crate) fn finish(&self) {
         let ended = self.lock().ended.clone();
         if !ended.is_empty() {
-            self.sweep(&ended, &processes());
+            self.sweep(&ended, &list_processes());
         }
     }
 
@@ -198,14 +198,14 @@ impl Watchdog {
             let now = sample_system();
             glances += 1;
             since_sweep = since_sweep.saturating_add(1);
-            let is_fast = now.0.saturating_sub(before.0) > FAST_PROCESSES
-                || before.1.saturating_sub(now.1) > FAST_MEMORY_KIB;
+            let is_fast = now.0.saturating_sub(before.0) > EARLY_SCAN_PROCESSES
+                || before.1.saturating_sub(now.1) > EARLY_SCAN_MEMORY_KIB;
             let is_look = is_fast || glances >= POLLS_PER_SCAN;
             let is_sweep = !ended.is_empty() && since_sweep >= POLLS_PER_SCAN;
             if !is_look && !is_sweep {
                 continue;
             }
-            let processes = processes();
+            let processes = list_processes();
             if is_look {
                 before = now;
                 glances = 0;
@@ -230,11 +230,11 @@ impl Watchdog {
 
     /// Kills the leftover processes of the `ended` programs, and forgets the programs that have none.
     fn sweep(&self, ended: &[Arc<WatchedProgram>], processes: &[ProcessStat]) {
-        let suspects = suspects(processes);
+        let suspects = leftover_candidates(processes);
         let marks = if ended.iter().all(|program| program.traces.insider.is_some()) {
             BTreeMap::new()
         } else {
-            marks(&suspects)
+            read_marks(&suspects)
         };
         let mut clean = ended.to_vec();
         clean.retain(|program| kill_leftovers(program, &suspects, &marks) == 0);
@@ -266,7 +266,7 @@ fn sample_system() -> (u64, u64) {
     (system_task_count(), free.unwrap_or(0))
 }
 
-pub(crate) fn processes() -> Vec<ProcessStat> {
+pub(crate) fn list_processes() -> Vec<ProcessStat> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let numbered = entries.filter(|entry| entry.file_name().as_encoded_bytes()[0].is_ascii_digit());
     let stats = numbered.filter_map(|entry| fs::read(entry.path().join("stat")).ok());
@@ -331,7 +331,7 @@ fn program_processes(
 
 /// Returns the processes that ended programs may have left behind: all other live ones in this process's session, which
 /// no program can leave.
-fn suspects(processes: &[ProcessStat]) -> Vec<ProcessStat> {
+fn leftover_candidates(processes: &[ProcessStat]) -> Vec<ProcessStat> {
     let own = std::process::id().cast_signed();
     let session = processes
         .iter()
@@ -343,10 +343,10 @@ fn suspects(processes: &[ProcessStat]) -> Vec<ProcessStat> {
 }
 
 /// Returns the marks of `processes` by process ID.
-fn marks(processes: &[ProcessStat]) -> BTreeMap<i32, String> {
+fn read_marks(processes: &[ProcessStat]) -> BTreeMap<i32, String> {
     let marked = processes
         .iter()
-        .filter_map(|process| Some((process.id, mark_of(process.id)?)));
+        .filter_map(|process| Some((process.id, read_mark(process.id)?)));
     marked.collect()
 }
 
@@ -432,7 +432,7 @@ impl WatchedProgram {
             Some(Some(own)) => {
                 asked.retain(|stray| own.iter().any(|id| id.as_raw_nonzero().get() == stray.id));
             }
-            None => asked.retain(|stray| mark_of(stray.id).as_ref() == Some(&self.traces.mark)),
+            None => asked.retain(|stray| read_mark(stray.id).as_ref() == Some(&self.traces.mark)),
         }
         *foreign = strays.iter().map(ProcessStat::identity).collect();
         asked
@@ -441,8 +441,8 @@ impl WatchedProgram {
 
 /// Returns possible orphans: processes in this session that started at or after `since` and are not `known`,
 /// excluding the children of such processes. An orphan's parent may be any older process that adopts orphans.
-fn strays(processes: &[ProcessStat], known: &BTreeSet<i32>, since: u64) -> Vec<ProcessStat> {
-    let mut strays = suspects(processes);
+fn find_strays(processes: &[ProcessStat], known: &BTreeSet<i32>, since: u64) -> Vec<ProcessStat> {
+    let mut strays = leftover_candidates(processes);
     strays.retain(|process| process.start_ticks >= since && !known.contains(&process.id));
     let parents: BTreeSet<i32> = strays.iter().map(|process| process.id).collect();
     strays.retain(|process| !parents.contains(&process.parent));
@@ -457,7 +457,7 @@ fn scan_programs(programs: &[Arc<WatchedProgram>], processes: &[ProcessStat]) {
     let known = all.iter().flatten().map(|process| process.id).collect();
     // No process of a program is older than the program.
     let since = all.iter().flatten().map(|process| process.start_ticks).min();
-    let strays = strays(processes, &known, since.unwrap_or_default());
+    let strays = find_strays(processes, &known, since.unwrap_or_default());
     for (program, own) in programs.iter().zip(all) {
         match program.claim_strays(&strays).as_slice() {
             [] => enforce_limits(program, &own),

@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 /// The facts of a call, and the expected decision if it is a test.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Case {
+pub struct PolicyCase {
     /// The line of the test in its file.
     #[serde(skip)]
     pub line: usize,
@@ -20,7 +20,7 @@ pub struct Case {
     pub bundle: Option<String>,
     pub role: String,
     pub tool: String,
-    /// The tool's effect class; [`Self::EFFECT`] if unknown.
+    /// The tool's effect class; [`Self::DEFAULT_EFFECT`] if unknown.
     pub effect: Option<EffectClass>,
     pub args: Value,
     pub spent: CaseUsage,
@@ -46,7 +46,7 @@ pub struct CaseUsage {
     writes: u64,
 }
 
-impl Default for Case {
+impl Default for PolicyCase {
     fn default() -> Self {
         Self {
             line: 0,
@@ -67,10 +67,10 @@ impl Default for Case {
     }
 }
 
-impl Case {
+impl PolicyCase {
     /// The default effect class: a kind of write that is allowed by default, so that a test that expects
     /// `ask` passes only if the policy file asks for it.
-    pub const EFFECT: EffectClass = EffectClass::IdempotentWrite;
+    pub const DEFAULT_EFFECT: EffectClass = EffectClass::IdempotentWrite;
 
     /// Returns the facts that rules see.
     pub fn facts(&self) -> CallFacts<'_> {
@@ -79,7 +79,7 @@ impl Case {
             bundle: self.bundle.as_deref().unwrap_or_default(),
             role: &self.role,
             tool: &self.tool,
-            effect: self.effect.unwrap_or(Self::EFFECT),
+            effect: self.effect.unwrap_or(Self::DEFAULT_EFFECT),
             args: &self.args,
             spent: Amount {
                 usd_micro: self.spent.usd.map_or(0, |usd| usd.0),
@@ -98,7 +98,7 @@ impl Case {
     }
 
     /// Whether a ruling is the expected one.
-    pub fn is_met_by(&self, ruling: &PolicyRuling) -> bool {
+    pub fn is_expected_ruling(&self, ruling: &PolicyRuling) -> bool {
         let mut deciding = ruling.rule.iter().flat_map(|names| names.split(','));
         let has_rule = |expected: &String| deciding.any(|name| name == expected);
         self.expect == Some(ruling.decision) && self.rule.as_ref().is_none_or(has_rule)

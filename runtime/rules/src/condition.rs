@@ -17,7 +17,7 @@ use cel::{Context, ExecutionError, IdedExpr, Value};
 pub(crate) use facts::Variables;
 pub(crate) use functions::Fuel;
 use functions::Pattern;
-use rewrite::{DEPTH_MAX, PATTERN, Rewriter};
+use rewrite::{DEPTH_MAX, PATTERN_PREFIX, Rewriter};
 
 /// Maximum length of an expression.
 const BYTES_MAX: usize = 4096;
@@ -53,16 +53,16 @@ impl CelCondition {
                 "invalid CEL at {}:{} of `when`: {}; fix the expression",
                 error.pos.0, error.pos.1, error.msg
             ),
-            _ => rewrite::too_deep(),
+            _ => rewrite::too_deep_message(),
         })?;
         let patterns = Rewriter::rewrite(&mut expression, patterns_left)?;
         Ok(Self { expression, patterns })
     }
 
     /// Returns whether the condition holds, or the reason why it cannot be evaluated.
-    pub(crate) fn holds(&self, variables: &Variables<'_>, fuel: &mut Fuel) -> Result<bool, String> {
+    pub(crate) fn evaluate(&self, variables: &Variables<'_>, fuel: &mut Fuel) -> Result<bool, String> {
         let evaluate = AssertUnwindSafe(|| {
-            shortcut::holds(&self.expression, variables).map_or_else(|| self.interpret(variables), Ok)
+            shortcut::try_evaluate(&self.expression, variables).map_or_else(|| self.interpret(variables), Ok)
         });
         fuel.burn(|| {
             catch_unwind(evaluate).unwrap_or_else(|_| Err("the CEL interpreter panicked".to_owned()))
@@ -70,7 +70,7 @@ impl CelCondition {
     }
 
     pub(crate) fn unicode_pattern(&self) -> Option<&str> {
-        self.patterns.iter().find_map(Pattern::with_unicode_class)
+        self.patterns.iter().find_map(Pattern::source_if_unicode_class)
     }
 
     fn interpret(&self, variables: &Variables<'_>) -> Result<bool, String> {
@@ -80,7 +80,7 @@ impl CelCondition {
         };
         let mut context = Context::with_env(functions::environment());
         context.set_variable_resolver(&names);
-        let value = Value::resolve_val(&self.expression, &context).map_err(|error| describe(&error))?;
+        let value = Value::resolve_val(&self.expression, &context).map_err(|error| describe_error(&error))?;
         let holds = value.downcast_ref::<CelBool>().map(|holds| *holds.inner());
         holds.ok_or_else(|| format!("expected a bool, found {}", value.get_type().name()))
     }
@@ -88,14 +88,14 @@ impl CelCondition {
 
 impl VariableResolver for NameResolver<'_> {
     fn resolve<'b>(&'b self, name: &str) -> Option<CowVal<'b, 'b>> {
-        match name.strip_prefix(PATTERN) {
+        match name.strip_prefix(PATTERN_PREFIX) {
             Some(index) => Some(CowVal::Borrowed(self.patterns.get(index.parse::<usize>().ok()?)?)),
             None => self.variables.get(name).map(CowVal::Borrowed),
         }
     }
 }
 
-fn describe(error: &ExecutionError) -> String {
+fn describe_error(error: &ExecutionError) -> String {
     let text = match error {
         ExecutionError::InternalError(message) => message.clone(),
         ExecutionError::NoSuchKey(key) => format!("no such key `{key}`"),

@@ -16,11 +16,11 @@ use serde::Deserialize;
 use serde_json::json;
 use toml::Spanned;
 
-use crate::case::Case;
+use crate::case::PolicyCase;
 use crate::condition::CelCondition;
 
 /// The prefix of the names of a bundle's rules.
-const BUNDLE: &str = "bundle:";
+const BUNDLE_RULE_PREFIX: &str = "bundle:";
 
 const MESSAGE_CHARS_MAX: usize = 500;
 const QUORUM_MAX: u32 = 16;
@@ -50,7 +50,7 @@ pub struct PolicyFileError {
 pub struct PolicyFile {
     pub(crate) default: Option<PolicyDecision>,
     pub(crate) rules: Arc<[CompiledRule]>,
-    tests: Vec<Case>,
+    tests: Vec<PolicyCase>,
     digest: Option<Digest>,
     /// The tools that the bundle defines, if this is a bundle's policy.
     pub(crate) bundle_tools: BTreeSet<String>,
@@ -72,17 +72,17 @@ pub(crate) struct CompiledRule {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct FileForm {
+struct RawPolicyFile {
     default: Option<Spanned<PolicyDecision>>,
     #[serde(default)]
-    rules: Vec<Spanned<RuleForm>>,
+    rules: Vec<Spanned<RawRule>>,
     #[serde(default)]
-    tests: Vec<Spanned<Case>>,
+    tests: Vec<Spanned<PolicyCase>>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct RuleForm {
+struct RawRule {
     name: String,
     tools: Option<BTreeSet<String>>,
     when: Option<Spanned<String>>,
@@ -146,7 +146,7 @@ impl fmt::Display for PolicyFileError {
 
 impl PolicyFile {
     /// The name of the policy file in a bundle.
-    pub const IN_BUNDLE: &str = "policy.toml";
+    pub const BUNDLE_FILE_NAME: &str = "policy.toml";
 
     /// Parses, validates and compiles a file, or returns its errors in line order.
     pub fn parse(text: &str, author: Author) -> Result<Self, Vec<PolicyFileError>> {
@@ -163,7 +163,7 @@ impl PolicyFile {
         };
         match toml_file::parse(text) {
             Ok(form) => {
-                let file = reader.file(form, Digest::of(text.as_bytes()));
+                let file = reader.compile_file(form, Digest::of(text.as_bytes()));
                 if reader.flaws.is_empty() {
                     return Ok(file);
                 }
@@ -191,7 +191,7 @@ impl PolicyFile {
     }
 
     /// Returns the entries of `[[tests]]`.
-    pub fn tests(&self) -> &[Case] {
+    pub fn tests(&self) -> &[PolicyCase] {
         &self.tests
     }
 
@@ -218,7 +218,7 @@ impl CompiledRule {
         self.tools.as_ref().is_none_or(|tools| {
             tools
                 .iter()
-                .any(|name| name == tool || (!own.contains(name) && tool_names::stands_for(name, tool)))
+                .any(|name| name == tool || (!own.contains(name) && tool_names::matches_tool(name, tool)))
         })
     }
 }
@@ -234,7 +234,7 @@ impl PolicyValidator {
         self.flaws.push(PolicyFileError { line, message });
     }
 
-    fn file(&mut self, mut form: FileForm, digest: Digest) -> PolicyFile {
+    fn compile_file(&mut self, mut form: RawPolicyFile, digest: Digest) -> PolicyFile {
         if let Some(default) = &form.default
             && (self.author, *default.get_ref()) == (Author::Bundle, PolicyDecision::Allow)
         {
@@ -249,17 +249,21 @@ impl PolicyValidator {
         }
         PolicyFile {
             default: form.default.map(Spanned::into_inner),
-            rules: form.rules.into_iter().map(|rule| self.rule(rule)).collect(),
-            tests: form.tests.into_iter().map(|test| self.test(test)).collect(),
+            rules: form
+                .rules
+                .into_iter()
+                .map(|rule| self.compile_rule(rule))
+                .collect(),
+            tests: form.tests.into_iter().map(|test| self.check_test(test)).collect(),
             digest: Some(digest),
             bundle_tools: BTreeSet::new(),
         }
     }
 
-    fn rule(&mut self, form: Spanned<RuleForm>) -> CompiledRule {
+    fn compile_rule(&mut self, form: Spanned<RawRule>) -> CompiledRule {
         let offset = form.span().start;
         let form = form.into_inner();
-        if let Err(problem) = self.check_rule(&form).and_then(|()| check_terms(&form)) {
+        if let Err(problem) = self.check_rule(&form).and_then(|()| check_approval_terms(&form)) {
             self.reject(offset, format!("rule `{}`: {problem}", form.name));
         }
         let when = form.when.as_ref().and_then(|source| {
@@ -270,7 +274,7 @@ impl PolicyValidator {
         });
         let name = match self.author {
             Author::Operator => form.name,
-            Author::Bundle => format!("{BUNDLE}{}", form.name),
+            Author::Bundle => format!("{BUNDLE_RULE_PREFIX}{}", form.name),
         };
         let quorum = form.quorum.unwrap_or(1);
         let expires = form.expires.unwrap_or(PolicyRuling::EXPIRES);
@@ -295,7 +299,7 @@ impl PolicyValidator {
         }
     }
 
-    fn check_rule(&mut self, form: &RuleForm) -> Result<(), String> {
+    fn check_rule(&mut self, form: &RawRule) -> Result<(), String> {
         if !is_name(&form.name) {
             return Err(format!("invalid name; {NAME_REMEDY}"));
         }
@@ -326,7 +330,7 @@ impl PolicyValidator {
         Ok(())
     }
 
-    fn test(&mut self, test: Spanned<Case>) -> Case {
+    fn check_test(&mut self, test: Spanned<PolicyCase>) -> PolicyCase {
         let offset = test.span().start;
         let mut test = test.into_inner();
         if test.tool.is_empty() || test.expect.is_none() {
@@ -342,7 +346,7 @@ impl PolicyValidator {
             && self.author == Author::Bundle
             && self.names.contains(rule)
         {
-            rule.insert_str(0, BUNDLE);
+            rule.insert_str(0, BUNDLE_RULE_PREFIX);
         }
         test.line = self.line(offset);
         test
@@ -350,7 +354,7 @@ impl PolicyValidator {
 }
 
 /// Checks the keys that only an `ask` rule has.
-fn check_terms(form: &RuleForm) -> Result<(), String> {
+fn check_approval_terms(form: &RawRule) -> Result<(), String> {
     let has_terms = form.quorum.is_some() || form.approvers.is_some() || form.expires.is_some();
     if has_terms && form.decision != PolicyDecision::Ask {
         return Err("`quorum`, `approvers` and `expires` apply only to `ask`; remove them".to_owned());

@@ -11,7 +11,7 @@ mod file;
 mod live;
 mod ruling;
 
-pub use case::{Case, CaseUsage};
+pub use case::{CaseUsage, PolicyCase};
 pub use file::{Author, PolicyFile, PolicyFileError};
 pub use live::{DraftSwitch, LivePolicy, PolicySettings};
 pub use ruling::{Explanation, RuleOutcome, RuleResult, explain};

@@ -105,8 +105,9 @@ impl LivePolicy {
             return Ok(Arc::clone(file));
         }
         let parsed = PolicyFile::parse(text, Author::Bundle);
-        let file =
-            Arc::new(parsed.map_err(|errors| PolicyFileError::summary(PolicyFile::IN_BUNDLE, &errors))?);
+        let file = Arc::new(
+            parsed.map_err(|errors| PolicyFileError::summary(PolicyFile::BUNDLE_FILE_NAME, &errors))?,
+        );
         let mut compiled = lock();
         if compiled.len() >= CACHED_MAX {
             compiled.pop_first();

@@ -95,7 +95,7 @@ pub(crate) fn decide<'a>(
                 _ if !rule.covers(facts.tool, &bundle.bundle_tools) => RuleResult::OtherTool,
                 None => RuleResult::Match,
                 Some(when) => {
-                    match when.holds(variables.get_or_init(|| Variables::from_facts(facts)), &mut fuel) {
+                    match when.evaluate(variables.get_or_init(|| Variables::from_facts(facts)), &mut fuel) {
                         Ok(true) => RuleResult::Match,
                         Ok(false) => RuleResult::NoMatch,
                         Err(error) => RuleResult::Failed(error),
@@ -119,7 +119,7 @@ pub(crate) fn decide<'a>(
             (None, Some(built_in)) => tally.add_default(built_in.decision, built_in.message),
         }
     }
-    tally.ruling()
+    tally.into_ruling()
 }
 
 impl<'a> StrictestDecision<'a> {
@@ -149,7 +149,7 @@ impl<'a> StrictestDecision<'a> {
         }
     }
 
-    fn ruling(mut self) -> PolicyRuling {
+    fn into_ruling(mut self) -> PolicyRuling {
         let failure = self.failure.as_ref();
         let error = failure.map(|(rule, error)| format!("rule `{}` cannot be evaluated: {error}", rule.name));
         let messages = self.rules.iter().map(|rule| &rule.message);
@@ -171,14 +171,14 @@ impl<'a> StrictestDecision<'a> {
             ..PolicyRuling::without_rule(self.decision, message)
         };
         if self.decision == PolicyDecision::Ask {
-            self.set_terms(&mut ruling);
+            self.set_approval_terms(&mut ruling);
         }
         ruling
     }
 
     /// Sets the strictest approval terms (quorum, approvers, expiry) of all `ask` rules and defaults, or
     /// denies the call if no approvers could meet them.
-    fn set_terms(&self, ruling: &mut PolicyRuling) {
+    fn set_approval_terms(&self, ruling: &mut PolicyRuling) {
         let expiries = self.rules.iter().map(|rule| rule.expires);
         let of_default = self.default.as_ref().map(|_| PolicyRuling::EXPIRES);
         let shortest = expiries.chain(of_default).min_by_key(|expires| expires.0);

@@ -60,9 +60,9 @@ impl KeyParts {
 }
 
 /// Generates and parses API keys.
-pub struct KeyText;
+pub struct KeyCodec;
 
-impl KeyText {
+impl KeyCodec {
     /// Generates a key from `random`. Returns its text, which is shown only once, and the parts to store.
     pub fn generate(is_admin: bool, random: [u128; 2]) -> (String, KeyParts) {
         let [first, second] = random;

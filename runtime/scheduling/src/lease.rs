@@ -87,7 +87,7 @@ impl NodeLease {
     }
 
     /// Returns the next poll. It renews the lease after a fifth of the period, or if there is something new to report.
-    pub fn poll(&self, now: Duration, jobs: u64) -> Poll {
+    pub fn next_poll(&self, now: Duration, jobs: u64) -> Poll {
         let renewal = Renewal {
             applied: self.applied,
             jobs,

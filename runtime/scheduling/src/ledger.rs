@@ -161,12 +161,12 @@ impl BudgetLedger {
     ///
     /// # Panics
     /// See [`BudgetLedger::reserve`].
-    pub fn adopt(&mut self, task_id: TaskId, step_id: StepId, amount: Amount) {
+    pub fn restore_reservation(&mut self, task_id: TaskId, step_id: StepId, amount: Amount) {
         let kept = self.reservation(task_id, step_id).unwrap_or(Amount::ZERO);
         // Cap the amount so that the sum cannot saturate, or it could not be released exactly.
         let missing = account::min_amount(amount.minus(kept), account::headroom(self.job.reserved()));
-        self.job.adopt(missing);
-        self.task_account(task_id).adopt(missing);
+        self.job.restore_reservation(missing);
+        self.task_account(task_id).restore_reservation(missing);
         self.store_reservation(task_id, step_id, kept.plus(missing));
     }
 
@@ -263,7 +263,7 @@ impl BudgetLedger {
     }
 
     /// Returns all open reservations, ordered by step id.
-    pub fn outstanding(&self) -> impl Iterator<Item = (TaskId, StepId, Amount)> + '_ {
+    pub fn open_reservations(&self) -> impl Iterator<Item = (TaskId, StepId, Amount)> + '_ {
         self.held
             .iter()
             .map(|(step_id, held)| (held.task_id, *step_id, held.amount))
@@ -286,23 +286,23 @@ impl BudgetLedger {
     }
 
     /// Returns the job's remaining budget in one dimension, or `None` if it is unlimited.
-    pub fn left(&self, dimension: Dimension) -> Option<u64> {
+    pub fn remaining(&self, dimension: Dimension) -> Option<u64> {
         self.job.left(dimension)
     }
 
     /// Returns a task's remaining budget in one dimension, or `None` if the task has no such limit of its own.
-    pub fn task_left(&self, task_id: TaskId, dimension: Dimension) -> Option<u64> {
+    pub fn task_remaining(&self, task_id: TaskId, dimension: Dimension) -> Option<u64> {
         self.tasks.get(&task_id)?.left(dimension)
     }
 
     /// Checks the invariants: no scope exceeds a limit by more than incurred costs explain, and the reserved and
     /// committed totals match their parts.
-    pub fn check(&self) -> Result<(), LedgerInvariantError> {
+    pub fn check_invariants(&self) -> Result<(), LedgerInvariantError> {
         if let Some(dimension) = self.job.unexplained_excess() {
             return Err(LedgerInvariantError::JobAboveLimit(dimension));
         }
         let mut held = BTreeMap::<TaskId, Amount>::new();
-        for (task_id, _, amount) in self.outstanding() {
+        for (task_id, _, amount) in self.open_reservations() {
             let sum = held.entry(task_id).or_default();
             *sum = sum.plus(amount);
         }
@@ -361,11 +361,11 @@ impl BudgetLedger {
     fn check_affordable(&self, task_id: Option<TaskId>, wish: &Amount) -> Result<(), BudgetExceeded> {
         let refuse = |owner| move |dimension| Err(BudgetExceeded { dimension, owner });
         self.job
-            .short_dimension(wish)
+            .insufficient_dimension(wish)
             .map_or(Ok(()), refuse(LimitOwner::Job))?;
         task_id
             .and_then(|task_id| self.tasks.get(&task_id))
-            .and_then(|account| account.short_dimension(wish))
+            .and_then(|account| account.insufficient_dimension(wish))
             .map_or(Ok(()), refuse(LimitOwner::Task))
     }
 

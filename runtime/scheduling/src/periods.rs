@@ -88,7 +88,7 @@ impl PeriodSpending {
 
     /// Returns the smallest remaining budget of any period in a dimension, ignoring open reservations, or `None` if it
     /// is unlimited.
-    pub fn left(&mut self, budget: &PeriodLimits, now: Timestamp, dimension: Dimension) -> Option<u64> {
+    pub fn remaining(&mut self, budget: &PeriodLimits, now: Timestamp, dimension: Dimension) -> Option<u64> {
         let left = Period::ALL.into_iter().filter_map(|period| {
             let limit = period.limits(budget).get(dimension)?;
             Some(limit.saturating_sub(self.spent(period, now).get(dimension)))

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 mod sequential;
 
 /// Maximum number of tenants in the tenant stage.
-const LISTED_MAX: usize = 100;
+const STAGE_TENANTS_MAX: usize = 100;
 /// The number of counted jobs to remember, so that a job that resumes and ends again counts only once.
 const COUNTED_JOBS_MAX: usize = 256;
 
@@ -52,7 +52,7 @@ pub struct StageWait {
 }
 
 /// Validates a request, and returns its stages.
-pub fn stages(request: &RolloutRequest) -> Result<Vec<RolloutStage>, String> {
+pub fn validate_stages(request: &RolloutRequest) -> Result<Vec<RolloutStage>, String> {
     let RolloutRequest { steps, tenants, .. } = request;
     if !steps.is_sorted_by(|one, next| one < next) || steps.iter().any(|step| !(1..100).contains(step)) {
         return Err("invalid steps: expected rising percentages from 1 to 99, such as 10,50".to_owned());
@@ -63,9 +63,9 @@ pub fn stages(request: &RolloutRequest) -> Result<Vec<RolloutStage>, String> {
     {
         return Err("invalid shadow: expected a percentage from 1 to 100, and a budget above 0".to_owned());
     }
-    if request.jobs == 0 || tenants.len() > LISTED_MAX {
+    if request.jobs == 0 || tenants.len() > STAGE_TENANTS_MAX {
         return Err(format!(
-            "invalid rollout: expected at least 1 job per stage, and at most {LISTED_MAX} tenants"
+            "invalid rollout: expected at least 1 job per stage, and at most {STAGE_TENANTS_MAX} tenants"
         ));
     }
     let first = (!tenants.is_empty()).then(|| RolloutStage::Tenants(tenants.clone()));
@@ -175,11 +175,11 @@ impl RolloutMachine {
         };
         rollout.evidence.clear();
         for (trigger, test) in RollbackTrigger::ALL.into_iter().zip(&mut self.tests) {
-            if let Some((harm, share)) = harm(trigger, job, before, discount).zip(share) {
+            if let Some((harm, share)) = mean_harm(trigger, job, before, discount).zip(share) {
                 test.observe(harm, trial.is_candidate, share);
             }
             if let Some((harm, share)) = earlier
-                .and_then(|earlier| harm(trigger, earlier, before, 1.0))
+                .and_then(|earlier| mean_harm(trigger, earlier, before, 1.0))
                 .zip(share)
             {
                 let jobs = before.jobs as f64;
@@ -290,7 +290,12 @@ impl RolloutMachine {
 
 /// Returns the mean harm of `jobs` for one rollback trigger, from 0 to 1: the rate of failures, denials or
 /// rejections, or the excess cost.
-fn harm(trigger: RollbackTrigger, jobs: RolloutTally, before: RolloutTally, discount: f64) -> Option<f64> {
+fn mean_harm(
+    trigger: RollbackTrigger,
+    jobs: RolloutTally,
+    before: RolloutTally,
+    discount: f64,
+) -> Option<f64> {
     let count = jobs.jobs.max(1) as f64;
     match trigger {
         RollbackTrigger::Failures => Some(jobs.failures as f64 / count),

@@ -94,7 +94,7 @@ impl SharedAccount {
     }
 
     /// Returns the part of the limit that is neither spent nor allocated, or `None` if the dimension is unlimited.
-    fn free(&self, budget: &PeriodLimits, now: Timestamp, dimension: Dimension) -> Option<u64> {
+    fn unallocated(&self, budget: &PeriodLimits, now: Timestamp, dimension: Dimension) -> Option<u64> {
         let held = self.shares.values().map(|share| share.chunk.get(dimension));
         let held = held.fold(0, u64::saturating_add);
         let free = Period::ALL.into_iter().filter_map(|period| {
@@ -174,14 +174,16 @@ impl SpendingView {
     }
 
     /// Reduces a call's worst case to the remaining budget, ignoring open reservations.
-    fn fit(
+    fn fit_to_budget(
         &mut self,
         budget: &PeriodLimits,
         worst: WorstCase,
         now: Timestamp,
     ) -> Result<Amount, ReserveError> {
         let spending = &mut self.spending;
-        let most = worst.amount.fit(worst.floor, |of| spending.left(budget, now, of));
+        let most = worst
+            .amount
+            .fit(worst.floor, |of| spending.remaining(budget, now, of));
         match spending.shortage(budget, now, most) {
             Some(shortage) if shortage.cause == ShortageCause::Limit || !self.is_estimate => {
                 Err(ReserveError::Rejected(shortage, most))
@@ -283,12 +285,12 @@ impl BudgetChunk {
     }
 
     /// Whether a call is waiting for a sync that should run immediately.
-    pub fn is_urgent(&self) -> bool {
+    pub fn needs_sync_now(&self) -> bool {
         !self.waiting_calls.is_empty() && self.blocked_at.is_none()
     }
 
     /// Whether no further sync is needed until a call starts or ends.
-    pub fn is_settled(&self) -> bool {
+    pub fn is_synced(&self) -> bool {
         self.waiting_calls.is_empty() && self.proposed.is_none() && self.stored == self.minimal_share()
     }
 
@@ -299,7 +301,7 @@ impl BudgetChunk {
         if self.waiting_calls.is_empty() {
             self.blocked_at = None;
         }
-        !self.is_settled() && (is_idle || !self.waiting_calls.is_empty() || self.ticks >= REPORT_TICKS)
+        !self.is_synced() && (is_idle || !self.waiting_calls.is_empty() || self.ticks >= REPORT_TICKS)
     }
 
     /// Whether [`Self::propose`] needs the journals' totals for this row.
@@ -328,9 +330,9 @@ impl BudgetChunk {
         let before = account.clone();
         account.prune(now);
         if let Some(journals) = journals {
-            self.recount(&mut account, journals, now);
+            self.apply_journal_totals(&mut account, journals, now);
         }
-        self.report(&mut account);
+        self.report_spending(&mut account);
         let mut view = SpendingView::new(&account, now);
         let share = self.allocate(&mut account, &mut view, now);
         self.ceiling = min_amount(self.ceiling, share.reported.plus(share.chunk));
@@ -387,20 +389,22 @@ impl BudgetChunk {
             return Ok(worst.amount);
         }
         let view = self.view.as_mut().filter(|view| view.hour == now.start_of_hour());
-        let most = view.ok_or(ReserveError::Wait)?.fit(&self.budget, worst, now)?;
+        let most = view
+            .ok_or(ReserveError::Wait)?
+            .fit_to_budget(&self.budget, worst, now)?;
         let left = self.ceiling.minus(self.total).minus(self.reserved);
         let is_limited = |of| {
             Period::ALL
                 .iter()
                 .any(|period| period.limits(&self.budget).get(of).is_some())
         };
-        let fits = covers(most, |of| is_limited(of).then(|| left.get(of)));
+        let fits = fits_within(most, |of| is_limited(of).then(|| left.get(of)));
         fits.then_some(most).ok_or(ReserveError::Wait)
     }
 
     /// Applies the journals' totals. They count in-flight calls at their worst case, so they are exact only if the
     /// account is quiescent.
-    fn recount(&self, account: &mut SharedAccount, journals: [Amount; 3], now: Timestamp) {
+    fn apply_journal_totals(&self, account: &mut SharedAccount, journals: [Amount; 3], now: Timestamp) {
         let is_calm = self.is_quiescent(account);
         let is_new = self.may_miss_spending(account);
         if is_calm {
@@ -417,7 +421,7 @@ impl BudgetChunk {
         }
     }
 
-    fn report(&self, account: &mut SharedAccount) {
+    fn report_spending(&self, account: &mut SharedAccount) {
         let share = account.shares.insert(self.node_id, self.minimal_share());
         let mut reported = share.unwrap_or(self.stored).reported;
         for (hour, total) in &self.log {
@@ -442,8 +446,8 @@ impl BudgetChunk {
         let mut share = self.minimal_share();
         let mut is_blocked = false;
         for worst in self.waiting_calls.iter().filter(|_| self.is_limited()) {
-            match view.fit(&self.budget, *worst, now) {
-                Ok(most) if covers(most, |of| account.free(&self.budget, now, of)) => {
+            match view.fit_to_budget(&self.budget, *worst, now) {
+                Ok(most) if fits_within(most, |of| account.unallocated(&self.budget, now, of)) => {
                     share.chunk = share.chunk.plus(most);
                     account.shares.insert(self.node_id, share);
                 }
@@ -452,7 +456,7 @@ impl BudgetChunk {
             }
         }
         if !is_blocked && share != self.minimal_share() {
-            let part = |of| account.free(&self.budget, now, of).unwrap_or_default() / SPARE_PARTS;
+            let part = |of| account.unallocated(&self.budget, now, of).unwrap_or_default() / SPARE_PARTS;
             share.chunk = share.chunk.plus(Amount {
                 usd_micro: part(Dimension::Usd),
                 tokens_in: part(Dimension::TokensIn),
@@ -467,7 +471,7 @@ impl BudgetChunk {
 }
 
 /// Whether `amount` fits within `left` in each limited dimension.
-fn covers(amount: Amount, left: impl Fn(Dimension) -> Option<u64>) -> bool {
+fn fits_within(amount: Amount, left: impl Fn(Dimension) -> Option<u64>) -> bool {
     PERIOD_DIMENSIONS
         .into_iter()
         .all(|of| left(of).is_none_or(|left| amount.get(of) <= left))

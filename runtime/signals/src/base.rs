@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::id::{ModelName, ScopePath, SignalId};
-use anthill_contracts::job::choice::{TrackRecord, option_of};
+use anthill_contracts::job::choice::{TrackRecord, chosen_signal_id};
 use anthill_contracts::knowledge::recall::{RecallRequest, RunReport};
 use anthill_contracts::knowledge::signal::{
     Arm, BundleClass, EDIT_SOURCE, FactOrigin, GuardMode, IMPORT_SOURCE, Receipt, SignalState,
@@ -58,7 +58,7 @@ mod trials;
 mod verdicts;
 mod views;
 
-pub use self::erasure::{ErasedSignals, ErasureFilter, TaskErasures};
+pub use self::erasure::{ErasedSignals, ErasureFilter, TaskErasureMarkers};
 pub use crate::facts::exchange::MergeReport;
 pub use crate::facts::lineage::Revocation;
 pub use anthill_contracts::knowledge::report::{
@@ -67,7 +67,7 @@ pub use anthill_contracts::knowledge::report::{
 };
 pub use curate::DuplicateGroup;
 pub use external::{ExternalRecall, LessonOrigin};
-pub use fact_store::{Builtin, KnowledgeInit, RevocationResult};
+pub use fact_store::{BuiltinSignal, KnowledgeInit, RevocationResult};
 pub use learn::{Contribution, ContributionResult, LearningResult, SignalRejection};
 pub use maintenance::{MaintenanceScan, ScanFindings, TickReport};
 pub use report::ExplainQuery;
@@ -162,8 +162,8 @@ impl KnowledgeBase {
 
     /// Removes every fact that a tenant may not read, so that no report can reveal one. Use this only on a base that is
     /// not persisted.
-    pub fn restrict(&mut self, tenant: u128) {
-        self.store.restrict(tenant);
+    pub fn restrict_to_tenant(&mut self, tenant: u128) {
+        self.store.restrict_to_tenant(tenant);
         self.views.clear();
     }
 
@@ -223,11 +223,16 @@ impl KnowledgeBase {
 
     /// Selects the signals to show to a run.
     pub fn recall(&mut self, ask: &RecallRequest, now: u64) -> Receipt {
-        self.recall_with(ask, None, now)
+        self.recall_with_vector(ask, None, now)
     }
 
     /// Like [`Self::recall`], but also ranks by `vector`, the embedding of the task's text, if one is given.
-    pub fn recall_with(&mut self, asked: &RecallRequest, vector: Option<&Vector>, now: u64) -> Receipt {
+    pub fn recall_with_vector(
+        &mut self,
+        asked: &RecallRequest,
+        vector: Option<&Vector>,
+        now: u64,
+    ) -> Receipt {
         let tenant = FactOrigin::tenant_number(&asked.tenant);
         self.views.refresh(&self.store, tenant, now);
         self.store.index_tree(&asked.scope);
@@ -304,7 +309,7 @@ impl KnowledgeBase {
 
     /// Learns from the outcome of a run. The caller must report each receipt only once.
     pub fn record_outcome(&mut self, conclusion: &RunReport, now: u64) -> LearningResult {
-        if let Some(option) = option_of(&conclusion.receipt) {
+        if let Some(option) = chosen_signal_id(&conclusion.receipt) {
             let facts = track_records::record_outcome(&mut self.store, option, conclusion, now);
             return LearningResult {
                 facts,
@@ -361,7 +366,7 @@ impl KnowledgeBase {
 
     /// Whether a tenant's runs have reported outcomes in a scope.
     pub fn has_runs(&self, scope: &ScopePath, tenant: u128) -> bool {
-        let mut cells = self.store.replica.scope_cells(ScopeId::of(scope));
+        let mut cells = self.store.replica.scope_cells(ScopeId::from_path(scope));
         cells.any(|(origin, _)| origin.tenant == tenant)
     }
 
@@ -428,7 +433,8 @@ impl KnowledgeBase {
             let Some(view) = self.views.get(tenant) else {
                 continue;
             };
-            let state = lifecycle::state(&self.store.replica, view, signal, now, &self.store.params).state;
+            let state =
+                lifecycle::compute_status(&self.store.replica, view, signal, now, &self.store.params).state;
             let known = states.entry(signal).or_insert(state);
             *known = match (*known, state) {
                 (SignalState::Retired, other) | (other, SignalState::Retired) => other,
@@ -505,7 +511,7 @@ impl FactExchange for KnowledgeBase {
         self.store.replica.store_proof(fact, proof)
     }
 
-    fn convict(&mut self, origin: FactOrigin, tenant: u128, now: u64) -> Option<Fact> {
+    fn revoke_equivocator(&mut self, origin: FactOrigin, tenant: u128, now: u64) -> Option<Fact> {
         self.store.tombstone_equivocator(origin, tenant, now)
     }
 }

@@ -108,12 +108,12 @@ impl<R: Read + Seek> ArchiveReader<R> {
             if number >= MEMBERS_MAX {
                 return Err(invalid(format!("it has more than {MEMBERS_MAX} entries")));
             }
-            let name = tree::normalized(&member.name)?;
+            let name = tree::normalize_name(&member.name)?;
             if let MemberKind::File { bytes } = member.kind {
                 total = total.saturating_add(bytes);
                 limits.check_total(total)?;
                 if bytes > limits.file_bytes_max && !tree::is_hidden(&name) {
-                    return Err(limits.too_large(tree::path(&name)));
+                    return Err(limits.too_large_error(tree::path(&name)));
                 }
             }
             tree.insert(name, member.kind, number)
@@ -134,7 +134,7 @@ impl<R: Read + Seek> ArchiveReader<R> {
         for entry in entries {
             let content = entry.content.map_err(|why| invalid_name(&entry.name, why))?;
             if content.bytes > self.limits.file_bytes_max {
-                return Err(self.limits.too_large(&entry.name));
+                return Err(self.limits.too_large_error(&entry.name));
             }
             total = total.saturating_add(content.bytes);
             wanted.entry(content.member).or_default().push(&entry.name);
@@ -163,7 +163,7 @@ impl ArchiveLimits {
         Ok(())
     }
 
-    fn too_large(self, name: &Path) -> StoreError {
+    fn too_large_error(self, name: &Path) -> StoreError {
         invalid_name(name, &format!("has more than {} bytes", self.file_bytes_max))
     }
 }

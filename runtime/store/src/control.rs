@@ -26,7 +26,7 @@ impl StoredRow {
     }
 
     /// Returns the row for a listing, with an empty value if it does not match its hash.
-    pub fn into_listed(mut self, space: ControlSpace) -> ControlRow {
+    pub fn into_listing_row(mut self, space: ControlSpace) -> ControlRow {
         if self.hash != row_hash(space, &self.row) {
             self.row.value = Vec::new();
         }

@@ -6,7 +6,7 @@ use std::ops::Range;
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::cluster::StoreFuture;
-use anthill_contracts::ports::store::{Costs, Scrub, Store, StoreError};
+use anthill_contracts::ports::store::{ModelCosts, ScrubDepth, Store, StoreError};
 use futures::future::BoxFuture;
 
 use crate::{JobAppends, SqliteStore};
@@ -48,10 +48,10 @@ pub trait Engine: Store {
     }
 
     /// Adds costs that belong to no job to a tenant's spending in the hour that starts at `hour`.
-    fn add_costs(&self, hour: Timestamp, tenant: TenantId, costs: Costs) -> StoreFuture<'_, ()>;
+    fn add_costs(&self, hour: Timestamp, tenant: TenantId, costs: ModelCosts) -> StoreFuture<'_, ()>;
 
     /// Erases deleted data from the store's files. Does nothing by default, because a database server does this itself.
-    fn scrub(&self, _depth: Scrub) -> StoreFuture<'_, ()> {
+    fn scrub(&self, _depth: ScrubDepth) -> StoreFuture<'_, ()> {
         Box::pin(async { Ok(()) })
     }
 
@@ -64,11 +64,11 @@ pub trait Engine: Store {
 }
 
 impl Engine for SqliteStore {
-    fn scrub(&self, depth: Scrub) -> StoreFuture<'_, ()> {
+    fn scrub(&self, depth: ScrubDepth) -> StoreFuture<'_, ()> {
         Box::pin(self.scrub(depth))
     }
 
-    fn add_costs(&self, hour: Timestamp, tenant: TenantId, costs: Costs) -> StoreFuture<'_, ()> {
+    fn add_costs(&self, hour: Timestamp, tenant: TenantId, costs: ModelCosts) -> StoreFuture<'_, ()> {
         Box::pin(self.add_costs((hour, tenant, costs)))
     }
 

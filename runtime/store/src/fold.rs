@@ -15,13 +15,13 @@ use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::event::{Frame, JobEvent};
 use anthill_contracts::job::plan::Plan;
-use anthill_contracts::job::state::{APPLYING, JobState, NodeState, PLANNING, TaskState, UNDOING};
+use anthill_contracts::job::state::{APPLY_NODE, JobState, NodeState, PLANNING_NODE, TaskState, UNDO_NODE};
 use anthill_contracts::job::step::StepRecord;
 use anthill_contracts::job::table::chunk_warning;
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::{
-    ArtifactRow, Costs, DailySpending, JobRow, JobStatus, Memo, QuestionRow, StepRow, TaskRow,
+    ArtifactRow, DailySpending, JobRow, JobStatus, Memo, ModelCosts, QuestionRow, StepRow, TaskRow,
 };
 
 use calls::CallMetadata;
@@ -43,7 +43,7 @@ pub struct JobFold {
     times: Vec<TaskTimestamps>,
     steps: u64,
     /// Model costs per hour, keyed by the start of the hour.
-    costs: BTreeMap<Timestamp, Costs>,
+    costs: BTreeMap<Timestamp, ModelCosts>,
     spending: Vec<DailySpending>,
     /// The model budget reserved for each step in flight, and the hour in which its request was sent, if it was.
     reservations: BTreeMap<StepId, (Amount, Option<Timestamp>)>,
@@ -153,13 +153,13 @@ impl JobFold {
     }
 
     /// Returns the model costs of the hours that start within `hours`.
-    pub fn costs(&self, hours: impl RangeBounds<Timestamp>) -> Costs {
+    pub fn costs(&self, hours: impl RangeBounds<Timestamp>) -> ModelCosts {
         let costs = self.costs.range(hours);
-        costs.fold(Costs::default(), |sum, (_, costs)| sum.plus(*costs))
+        costs.fold(ModelCosts::default(), |sum, (_, costs)| sum.plus(*costs))
     }
 
     /// Returns the job's row, or `None` until the job has been submitted.
-    pub fn job(&self) -> Option<JobRow> {
+    pub fn job_row(&self) -> Option<JobRow> {
         let state = &self.state;
         let spec = self.state.spec.as_ref()?;
         let (tasks, tasks_succeeded) = state.task_counts();
@@ -217,7 +217,7 @@ impl JobFold {
     }
 
     /// Returns the row of the task at `position`. Tasks are numbered in order of first appearance.
-    pub fn task(&self, position: usize) -> TaskRow {
+    pub fn task_row(&self, position: usize) -> TaskRow {
         let task_id = self.state.tasks.id_at(position);
         let task = &self.state.tasks[position];
         let times = self.times.get(position).copied().unwrap_or_default();
@@ -237,12 +237,12 @@ impl JobFold {
             output: task.output,
             started_at: times.started,
             ended_at: times.ended,
-            model: self.model_of(task).cloned(),
+            model: self.task_model(task).cloned(),
             score: task.score,
             estimated: task.estimated,
-            role: self.role_of(task_id),
+            role: self.task_role(task_id),
             tiers: task.tiers(),
-            question: self.question(task_id).map(Box::new),
+            question: self.question_row(task_id).map(Box::new),
             level: task.level,
             attempt_at: times.attempt,
             child: self.state.children.of.get(&task_id).cloned(),
@@ -254,13 +254,13 @@ impl JobFold {
     }
 
     /// Returns the model of a task's worker, if it was chosen from a list or is a fallback.
-    fn model_of<'a>(&'a self, task: &'a TaskState) -> Option<&'a ModelName> {
+    fn task_model<'a>(&'a self, task: &'a TaskState) -> Option<&'a ModelName> {
         let chosen = task.model.as_deref();
         let model = task.model_for(chosen.or_else(|| Some(&self.state.spec.as_ref()?.model))?, false);
         (chosen.is_some() || task.fell_back_to(model)).then_some(model)
     }
 
-    fn question(&self, task_id: TaskId) -> Option<QuestionRow> {
+    fn question_row(&self, task_id: TaskId) -> Option<QuestionRow> {
         let asked = self.state.questions.get(task_id)?;
         let (_, node) = self.state.node_of(task_id)?;
         let (text, about) = match asked.wording.as_deref() {
@@ -276,9 +276,9 @@ impl JobFold {
         })
     }
 
-    pub fn tasks(&self) -> Vec<TaskRow> {
+    pub fn task_rows(&self) -> Vec<TaskRow> {
         (0..self.task_count())
-            .map(|position| self.task(position))
+            .map(|position| self.task_row(position))
             .collect()
     }
 
@@ -309,9 +309,9 @@ impl JobFold {
     fn node_name(&self, task_id: TaskId) -> String {
         match self.state.node_of(task_id) {
             Some((_, node)) => node.id.clone(),
-            None if task_id == TaskId::planning(self.state.job_id) => PLANNING.to_owned(),
-            None if self.state.workspace.is_applying(self.state.job_id, task_id) => APPLYING.to_owned(),
-            None => UNDOING.to_owned(),
+            None if task_id == TaskId::planning(self.state.job_id) => PLANNING_NODE.to_owned(),
+            None if self.state.workspace.is_applying(self.state.job_id, task_id) => APPLY_NODE.to_owned(),
+            None => UNDO_NODE.to_owned(),
         }
     }
 
@@ -380,7 +380,7 @@ impl JobFold {
             }
             JobEvent::StepRecorded { task_id, step } => {
                 let details = step.details.as_deref();
-                let entry = |key: Digest, id: [u8; 16]| self.answer_entry(&step, key, id, at);
+                let entry = |key: Digest, id: [u8; 16]| self.answer_cache_entry(&step, key, id, at);
                 let names = details.into_iter().flat_map(|details| &details.names);
                 delta
                     .memos
@@ -409,7 +409,7 @@ impl JobFold {
                 delta.memos.extend(
                     changed
                         .zip(memo)
-                        .and_then(|(position, key)| self.memo(position, key, at)),
+                        .and_then(|(position, key)| self.task_memo(position, key, at)),
                 );
             }
             _ => {}
@@ -492,7 +492,13 @@ impl JobFold {
 
     /// Builds the cache entry for a model's response. A task has many such entries, so `id` is stored instead of the
     /// task ID.
-    fn answer_entry(&self, step: &StepRecord, key: Digest, id: [u8; 16], at: Timestamp) -> Option<MemoEntry> {
+    fn answer_cache_entry(
+        &self,
+        step: &StepRecord,
+        key: Digest,
+        id: [u8; 16],
+        at: Timestamp,
+    ) -> Option<MemoEntry> {
         Some(MemoEntry {
             key,
             tenant: self.state.spec.as_ref()?.tenant.clone(),
@@ -508,7 +514,7 @@ impl JobFold {
     }
 
     /// Builds the memo through which a later job can reuse a finished task.
-    fn memo(&self, position: usize, key: Digest, at: Timestamp) -> Option<MemoEntry> {
+    fn task_memo(&self, position: usize, key: Digest, at: Timestamp) -> Option<MemoEntry> {
         let task = &self.state.tasks[position];
         let spec = self.state.spec.as_ref()?;
         let memo = Memo {

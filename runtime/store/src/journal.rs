@@ -206,14 +206,14 @@ impl<T> AckGate<T> {
 
     /// Releases the buffered acknowledgements in order. Call this once everything written so far is durable.
     #[must_use]
-    pub fn synced(&mut self) -> Vec<T> {
+    pub fn release_synced(&mut self) -> Vec<T> {
         std::mem::take(&mut self.held)
     }
 
     /// Releases the buffered acknowledgements after a failed write or sync. Their callers must be notified that the
     /// outcome is unknown.
     #[must_use]
-    pub fn failed(&mut self) -> Vec<T> {
+    pub fn release_failed(&mut self) -> Vec<T> {
         std::mem::take(&mut self.held)
     }
 }

@@ -26,7 +26,7 @@ pub const fn calls_max(filter: &CallFilter) -> usize {
 }
 
 /// Adds `count` calls that await approval or are in doubt to `open`. The oldest of them entered `state` at `since`.
-pub fn add_open(open: &mut OpenCallCounts, state: CallState, count: u64, since: Timestamp) {
+pub fn add_open_calls(open: &mut OpenCallCounts, state: CallState, count: u64, since: Timestamp) {
     if state == CallState::Waiting {
         open.waiting += count;
         open.waiting_since = Some(open.waiting_since.map_or(since, |oldest| oldest.min(since)));

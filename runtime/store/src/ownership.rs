@@ -49,7 +49,7 @@ impl TenantIndex {
 
 /// Normalizes the rows passed to `assign` for storage: keeps the last row of each job, sorted by job ID. A
 /// row with an owner gets `node_id` as its owner and no wake time.
-pub fn normalized(node_id: NodeId, rows: Vec<Assignment>) -> Vec<Assignment> {
+pub fn normalize_assignments(node_id: NodeId, rows: Vec<Assignment>) -> Vec<Assignment> {
     let rows = rows.into_iter().map(|mut row| {
         if row.owner.is_some() {
             row.owner = Some(node_id);
@@ -218,7 +218,7 @@ impl CoordinatorTables {
 
     /// Stores the rows of jobs that a node owns.
     pub fn assign(&mut self, node_id: NodeId, rows: Vec<Assignment>) {
-        for row in normalized(node_id, rows) {
+        for row in normalize_assignments(node_id, rows) {
             if self
                 .row(row.job_id)
                 .is_some_and(|stored| stored.owner == Some(node_id))

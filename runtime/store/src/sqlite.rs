@@ -22,8 +22,9 @@ use anthill_contracts::job::plan::Plan;
 use anthill_contracts::ports::calls::{CallFilter, CallRow, OpenCallCounts};
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::store::{
-    Append, ArtifactRow, AuditReport, BlobStore, Close, Costs, Durable, JobFilter, JobRow, JournalSnapshot,
-    JournalStore, Lease, Memo, OpenJobs, ReadModels, ReclaimedStorage, Scrub, StepRow, StoreError, TaskRow,
+    Append, ArtifactRow, AuditReport, BlobStore, Close, DurabilityFuture, JobFilter, JobRow, JournalSnapshot,
+    JournalStore, Lease, Memo, ModelCosts, OpenJobs, ReadModels, ReclaimedStorage, ScrubDepth, StepRow,
+    StoreError, TaskRow,
 };
 use futures::future::BoxFuture;
 use rusqlite::Connection;
@@ -35,7 +36,7 @@ use crate::journal::{FrameHeader, check_snapshot, reused_outputs};
 use crate::metrics;
 use crate::sqlite::blobs::BlobFolder;
 use crate::sqlite::directory::{DirectoryLock, JOURNAL_FILE, VIEWS_FILE};
-use crate::sqlite::failure::{StoreHealth, read_failure, stopped};
+use crate::sqlite::failure::{StoreHealth, read_failure, stopped_error};
 use crate::sqlite::integrity::IntegrityChecker;
 use crate::sqlite::projector::{Projector, ProjectorQueue, ReadScope};
 use crate::sqlite::readers::{ProjectionStatus, ReaderPool, StoreReader};
@@ -134,7 +135,7 @@ impl SqliteStore {
             projector: Arc::clone(&inbox),
             clock: Arc::clone(&clock),
         };
-        let stamp = clean_shutdown::stamp(&lock.path);
+        let stamp = clean_shutdown::journal_stamp(&lock.path);
         let (writer, handle) = JournalWriter::open(&lock.path, options, ports)?;
         let projector = Projector::open(
             &lock.path,
@@ -205,7 +206,7 @@ impl SqliteStore {
 
     /// Returns the error that stopped the store from accepting writes, if any.
     pub fn failure(&self) -> Option<StoreError> {
-        self.writable.as_ref()?.health.outcome().err()
+        self.writable.as_ref()?.health.check_original().err()
     }
 
     /// Runs one stage of an integrity check of the data directory, on dedicated connections. Closing the store aborts
@@ -361,7 +362,7 @@ impl SqliteStore {
     }
 
     /// Erases deleted data from the journal and projection files.
-    pub(crate) async fn scrub(&self, depth: Scrub) -> Result<(), StoreError> {
+    pub(crate) async fn scrub(&self, depth: ScrubDepth) -> Result<(), StoreError> {
         let journal = self.write(WriteOp::Scrub(depth)).await;
         self.writable()?.inbox.scrub(depth).await.and(journal.map(drop))
     }
@@ -426,13 +427,13 @@ impl Close for SqliteStore {
             lock,
         }) = threads
         else {
-            return owner.health.outcome();
+            return owner.health.check_original();
         };
         let journal = writer.join();
         if journal.is_err() {
             owner
                 .health
-                .stop(stopped("the writer thread panicked".to_owned()));
+                .stop(stopped_error("the writer thread panicked".to_owned()));
             owner.inbox.close();
         }
         let views = projector.join().unwrap_or_else(|_| {
@@ -440,7 +441,7 @@ impl Close for SqliteStore {
             None
         });
         drop(journal);
-        let is_sound = owner.health.outcome().is_ok()
+        let is_sound = owner.health.check_original().is_ok()
             && !self.take_suspicion()
             && owner.is_checked.load(Ordering::Relaxed);
         if let Some(views) = views.filter(|_| is_sound)
@@ -453,7 +454,7 @@ impl Close for SqliteStore {
         }
         tracing::info!(path = self.path, "the store is closed");
         drop(lock);
-        owner.health.outcome()
+        owner.health.check_original()
     }
 }
 
@@ -467,7 +468,7 @@ impl JournalStore for SqliteStore {
         })
     }
 
-    fn enqueue(&self, append: Append) -> BoxFuture<'_, Result<Durable, StoreError>> {
+    fn enqueue(&self, append: Append) -> BoxFuture<'_, Result<DurabilityFuture, StoreError>> {
         Box::pin(async move {
             let owner = self.writable()?;
             owner.health.check()?;
@@ -479,7 +480,7 @@ impl JournalStore for SqliteStore {
                 .inspect_err(|error| stop_unless_invalid(&owner.health, error))?;
             let work = WriteOp::Append(prepared);
             let durable = owner.writer.enqueue(work)?;
-            Ok(Box::pin(async move { durable.await.map(|_| recent.insert(blobs)) }) as Durable)
+            Ok(Box::pin(async move { durable.await.map(|_| recent.insert(blobs)) }) as DurabilityFuture)
         })
     }
 
@@ -699,7 +700,7 @@ impl ReadModels for SqliteStore {
         })
     }
 
-    fn spent(&self, since: Timestamp) -> BoxFuture<'_, Result<BTreeMap<TenantId, Costs>, StoreError>> {
+    fn spent(&self, since: Timestamp) -> BoxFuture<'_, Result<BTreeMap<TenantId, ModelCosts>, StoreError>> {
         Box::pin(async move {
             let tables = self.wait_for_projector(ReadScope::All).await;
             self.readers.run(move |reader| reader.spent(since, tables)).await
@@ -755,7 +756,7 @@ async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
     let worked = tokio::task::spawn_blocking(work).await;
-    worked.unwrap_or_else(|error| Err(stopped(error.to_string())))
+    worked.unwrap_or_else(|error| Err(stopped_error(error.to_string())))
 }
 
 /// Stops the store unless the input was merely invalid. Failing to persist a blob counts as a failed write.

@@ -25,7 +25,7 @@ use self::directory_files::entries;
 use crate::archive::{ArchiveLimits, ArchiveReader, invalid, invalid_name};
 use crate::bundles::BundleFolder;
 use crate::sqlite::directory;
-use crate::sqlite::failure::{io_failure, stopped};
+use crate::sqlite::failure::{io_failure, stopped_error};
 
 mod directory_files;
 
@@ -48,7 +48,7 @@ const UPLOADS_PER_TENANT_MAX: usize = 4;
 const SYNC_THREADS: usize = 8;
 
 /// The directory for incomplete uploads. It is not a valid tenant name.
-const UNFINISHED: &str = ".unfinished";
+const UNFINISHED_DIR: &str = ".unfinished";
 
 /// A file that is created in an upload and immediately removed, to set the directory's modification time to the time of
 /// last use.
@@ -89,7 +89,7 @@ impl UploadFolder {
         let root = Self::root_in(dir);
         directory::create(&root)?;
         directory::sync(dir)?;
-        let unfinished = root.join(UNFINISHED);
+        let unfinished = root.join(UNFINISHED_DIR);
         match fs::remove_dir_all(&unfinished) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 return Err(io_failure(&unfinished, &error));
@@ -113,7 +113,7 @@ impl UploadFolder {
 
     /// If `path`, which is in a tenant's upload, does not exist because the data directory was moved or
     /// restored to `dir`, returns its new location. Blocks on disk I/O.
-    pub fn relocated(dir: &Path, tenant: &TenantId, path: &Path) -> Option<PathBuf> {
+    pub fn find_relocated(dir: &Path, tenant: &TenantId, path: &Path) -> Option<PathBuf> {
         if path.exists() {
             return None;
         }
@@ -249,7 +249,7 @@ impl UploadFolder {
         bytes_max: Option<u64>,
         put: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let sizes = self.sizes_of(tenant);
+        let sizes = self.tenant_sizes(tenant);
         // Hold the lock until the item is stored, so that a concurrent upload counts it.
         let mut sizes = sizes.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(bytes_max) = bytes_max
@@ -265,7 +265,7 @@ impl UploadFolder {
         put()
     }
 
-    fn sizes_of(&self, tenant: &TenantId) -> Arc<Mutex<SizesByPath>> {
+    fn tenant_sizes(&self, tenant: &TenantId) -> Arc<Mutex<SizesByPath>> {
         let mut sizes = self.sizes.lock().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(sizes.entry(tenant.clone()).or_default())
     }
@@ -277,7 +277,7 @@ impl UploadFolder {
 
     /// Returns an unused path for an incomplete upload.
     fn next_temp_path(&self) -> Result<PathBuf, StoreError> {
-        let folder = self.root.join(UNFINISHED);
+        let folder = self.root.join(UNFINISHED_DIR);
         directory::create(&folder)?;
         let number = self.next_temp_number.fetch_add(1, Ordering::Relaxed);
         Ok(folder.join(number.to_string()))
@@ -440,13 +440,13 @@ impl UnpackedFiles {
 
 /// Whether a directory's name is a digest, as an upload's is.
 fn is_upload(folder: &Path) -> bool {
-    folder.file_name().and_then(UploadFolder::digest_of).is_some()
+    folder.file_name().and_then(UploadFolder::parse_digest).is_some()
 }
 
 /// Syncs files and directories, several in parallel.
 fn sync(paths: &[PathBuf]) -> Result<(), StoreError> {
     let share = paths.len().div_ceil(SYNC_THREADS).max(1);
-    let no_thread = |error: io::Error| stopped(error.to_string());
+    let no_thread = |error: io::Error| stopped_error(error.to_string());
     thread::scope(|scope| {
         let mut threads = Vec::with_capacity(SYNC_THREADS);
         for part in paths.chunks(share) {
@@ -455,7 +455,7 @@ fn sync(paths: &[PathBuf]) -> Result<(), StoreError> {
             threads.push(thread.spawn_scoped(scope, syncing).map_err(no_thread)?);
         }
         threads.into_iter().try_for_each(|thread| {
-            let panicked = || stopped("a sync thread panicked".to_owned());
+            let panicked = || stopped_error("a sync thread panicked".to_owned());
             thread.join().unwrap_or_else(|_| Err(panicked()))
         })
     })

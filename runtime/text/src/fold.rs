@@ -62,7 +62,7 @@ impl FoldedText {
             self.flush_gap(place, letter);
             self.write(letter, place);
         } else if script::is_line_end(letter) {
-            self.line_end(place);
+            self.add_line_end(place);
         } else if letter.is_whitespace() {
             self.extend_gap(PendingSpace::Space, place);
         } else if letter == '\u{ad}' {
@@ -76,7 +76,7 @@ impl FoldedText {
 
     /// Appends white space that contains a line break.
     pub fn push_line_end(&mut self, place: usize) {
-        self.line_end(u32::try_from(place).unwrap_or(u32::MAX));
+        self.add_line_end(u32::try_from(place).unwrap_or(u32::MAX));
     }
 
     pub const fn len(&self) -> usize {
@@ -101,7 +101,7 @@ impl FoldedText {
         self.chars.iter().map(plain).collect()
     }
 
-    fn line_end(&mut self, place: u32) {
+    fn add_line_end(&mut self, place: u32) {
         self.extend_gap(PendingSpace::LineEnd, place);
     }
 
@@ -120,7 +120,7 @@ impl FoldedText {
         };
         if gap == PendingSpace::LineEnd && next.is_alphanumeric() {
             if let Some(soft) = soft.filter(|_| last.character.is_alphanumeric()) {
-                return self.put(LINE_END_HYPHEN, soft, place.saturating_sub(1).max(soft));
+                return self.push_char(LINE_END_HYPHEN, soft, place.saturating_sub(1).max(soft));
             }
             let before = self.chars.len().checked_sub(2).map(|at| self.chars[at].character);
             if last.character == '-' && before.is_some_and(is_part_of_word) {
@@ -131,10 +131,10 @@ impl FoldedText {
             }
         }
         let white = if gap == PendingSpace::LineEnd { '\n' } else { ' ' };
-        self.put(white, at, at);
+        self.push_char(white, at, at);
     }
 
-    fn put(&mut self, character: char, first: u32, last: u32) {
+    fn push_char(&mut self, character: char, first: u32, last: u32) {
         self.chars.push(FoldedChar {
             character,
             first,
@@ -185,7 +185,7 @@ impl FoldedText {
             last.character = if letter == '\'' { '"' } else { letter };
             return;
         }
-        self.put(letter, place, place);
+        self.push_char(letter, place, place);
         if !letter.is_ascii() {
             self.order_accents();
         }

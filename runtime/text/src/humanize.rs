@@ -14,13 +14,13 @@ pub fn count(number: u64) -> String {
 }
 
 /// Formats a count with its noun, adding a plural `s` unless the count is 1.
-pub fn counted(number: u64, noun: &str) -> String {
+pub fn count_with_noun(number: u64, noun: &str) -> String {
     let plural = if number == 1 { "" } else { "s" };
     format!("{} {noun}{plural}", count(number))
 }
 
 /// Formats a duration with about three significant digits: `850 ms`, `4.2 s`, `3 min 05 s`.
-pub fn time(milliseconds: u64) -> String {
+pub fn duration(milliseconds: u64) -> String {
     match milliseconds {
         0..1000 => format!("{milliseconds} ms"),
         1000..60_000 => format!("{}.{} s", milliseconds / 1000, milliseconds % 1000 / 100),

@@ -4,7 +4,7 @@
 //! characters, not bytes, so that no character is split.
 
 /// Returns `text` on one line with at most `chars_max` characters, ending in `…` if it was truncated.
-pub fn shortened(text: &str, chars_max: usize) -> String {
+pub fn shorten(text: &str, chars_max: usize) -> String {
     let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
     if line.chars().count() <= chars_max {
         return line;

@@ -23,7 +23,7 @@ pub fn resolve<'a>(known: &[&'a str], given: &str) -> Option<&'a str> {
         return None;
     }
     let readings = candidate_names(given);
-    let forms: [fn(&str) -> String; 3] = [str::to_owned, composed, normalize_loosely];
+    let forms: [fn(&str) -> String; 3] = [str::to_owned, to_nfc, normalize_loosely];
     for form in forms {
         let forms_known: Vec<String> = known.iter().map(|name| form(name)).collect();
         for wanted in readings.iter().map(|reading| form(reading)) {
@@ -36,7 +36,7 @@ pub fn resolve<'a>(known: &[&'a str], given: &str) -> Option<&'a str> {
     None
 }
 
-fn composed(name: &str) -> String {
+fn to_nfc(name: &str) -> String {
     ComposingNormalizerBorrowed::new_nfc()
         .normalize(name)
         .into_owned()
@@ -44,7 +44,7 @@ fn composed(name: &str) -> String {
 
 /// Normalizes case, compatibility forms, invisible characters and repeated white space.
 fn normalize_loosely(name: &str) -> String {
-    composed(&FoldedText::new(name).text()).to_lowercase()
+    to_nfc(&FoldedText::new(name).text()).to_lowercase()
 }
 
 /// Returns the possible names that remain after removing quotation marks, escapes, padding and path prefixes.
@@ -62,17 +62,17 @@ fn candidate_names(given: &str) -> Vec<String> {
     for name in [given, trimmed, bare] {
         for plain in [
             Cow::Borrowed(name),
-            Cow::Owned(unescaped(name)),
+            Cow::Owned(unescape(name)),
             Cow::Owned(name.replace('\\', "/")),
         ] {
-            add(relative(&plain).to_owned());
-            add(relative(plain.trim()).to_owned());
+            add(strip_root_prefix(&plain).to_owned());
+            add(strip_root_prefix(plain.trim()).to_owned());
         }
     }
     readings
 }
 
-fn relative(name: &str) -> &str {
+fn strip_root_prefix(name: &str) -> &str {
     let mut name = name;
     while let Some(rest) = name.strip_prefix("./").or_else(|| name.strip_prefix('/')) {
         name = rest;
@@ -80,7 +80,7 @@ fn relative(name: &str) -> &str {
     name
 }
 
-fn unescaped(name: &str) -> String {
+fn unescape(name: &str) -> String {
     let mut plain = String::with_capacity(name.len());
     let mut letters = name.chars();
     while let Some(letter) = letters.next() {

@@ -55,7 +55,7 @@ impl NetworkRules {
     }
 
     /// Whether the operator has listed a name.
-    pub fn lists(&self, name: &str) -> bool {
+    pub fn is_listed(&self, name: &str) -> bool {
         let name = name.trim_end_matches('.');
         self.names
             .iter()
@@ -65,7 +65,7 @@ impl NetworkRules {
     /// Whether `name` is allowed to resolve to `address`.
     pub fn admits(&self, name: &str, address: IpAddr) -> bool {
         let address = address.to_canonical();
-        let is_listed = self.lists(name) || self.ranges.iter().any(|range| range.contains(&address));
+        let is_listed = self.is_listed(name) || self.ranges.iter().any(|range| range.contains(&address));
         page_url::is_public(address)
             || is_listed
                 && !METADATA_RANGES
@@ -79,16 +79,16 @@ impl NetworkRules {
         match url.host() {
             Some(Host::Ipv4(address)) => !page_url::is_public(address.into()),
             Some(Host::Ipv6(address)) => !page_url::is_public(address.into()),
-            _ => url.domain().is_some_and(|name| self.lists(name)),
+            _ => url.domain().is_some_and(|name| self.is_listed(name)),
         }
     }
 
     /// Like `page_url::rejection_reason`, but allows plain `http` for a listed name.
-    pub fn refusal(&self, url: &Url, hosts: &[String]) -> Option<String> {
+    pub fn rejection_reason(&self, url: &Url, hosts: &[String]) -> Option<String> {
         let Some(name) = url.domain().filter(|_| url.scheme() == "http") else {
-            return page_url::refusal(url, hosts);
+            return page_url::rejection_reason(url, hosts);
         };
-        if !self.lists(name) {
+        if !self.is_listed(name) {
             return Some(format!(
                 "invalid URL `http://{name}`: expected `https`, or a name that the operator lists in `network.private`"
             ));
@@ -98,12 +98,12 @@ impl NetworkRules {
         let _ = encrypted
             .set_scheme("https")
             .and_then(|()| encrypted.set_port(url.port_or_known_default()));
-        page_url::refusal(&encrypted, hosts)
+        page_url::rejection_reason(&encrypted, hosts)
     }
 
     /// Like `Self::rejection_reason`, with the URL's own host and port as the only allowed host.
-    pub fn refusal_of_endpoint(&self, url: &Url) -> Option<String> {
-        self.refusal(
+    pub fn endpoint_rejection_reason(&self, url: &Url) -> Option<String> {
+        self.rejection_reason(
             url,
             &[format!(
                 "{}:{}",

@@ -35,7 +35,7 @@ pub fn expand(template: &str, arguments: &Map<String, Value>) -> Result<Url, Str
             "invalid URL `{template}`: arguments are allowed only after the host, so that they cannot choose the server"
         ));
     }
-    let template = without_omitted(template, arguments);
+    let template = drop_omitted_params(template, arguments);
     let mut pieces = template.split('{');
     let mut text = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
@@ -59,7 +59,7 @@ pub fn expand(template: &str, arguments: &Map<String, Value>) -> Result<Url, Str
 }
 
 /// Returns the template without the query parameters that have placeholders but no value for any of them.
-fn without_omitted(template: &str, arguments: &Map<String, Value>) -> String {
+fn drop_omitted_params(template: &str, arguments: &Map<String, Value>) -> String {
     let (url, fragment) = template.split_at(template.find('#').unwrap_or(template.len()));
     let Some((path, query)) = url.split_once('?') else {
         return template.to_owned();
@@ -142,7 +142,7 @@ fn parse_hex_byte(high: u8, low: u8) -> Option<u8> {
 /// `api.example.org` allows `https` on the default port, and `api.example.org:8443` on that port. Plain `http` is
 /// allowed only for an IP address that is listed with its port, such as `127.0.0.1:8080`, because a name could be
 /// pointed at any machine.
-pub fn refusal(url: &Url, hosts: &[String]) -> Option<String> {
+pub fn rejection_reason(url: &Url, hosts: &[String]) -> Option<String> {
     let host = url.host_str().unwrap_or_default();
     let port = url.port_or_known_default().unwrap_or_default();
     let has = |wanted: &str| hosts.iter().any(|host| host.eq_ignore_ascii_case(wanted));

@@ -79,7 +79,7 @@ impl<'a> Quotation<'a> {
             recased: Vec::new(),
         };
         let mut quotation = spelled(signs[from..until].to_vec());
-        quotation.recased = initial_case::recased(&quotation.chars)
+        quotation.recased = initial_case::case_variants(&quotation.chars)
             .into_iter()
             .map(spelled)
             .collect();
@@ -240,7 +240,7 @@ impl Haystack {
         let trail = self.chars[end..].iter().zip(behind).take_while(continues).count();
         let until = end + trail;
         let until = until - self.chars[end..until].iter().rev().take_while(is_white).count();
-        let until = until + self.rest_of_word(until, quotation);
+        let until = until + self.missing_word_chars(until, quotation);
         let ends_line = self.chars[until - 1].character == LINE_END_HYPHEN;
         let is_whole = !boundary::splits_token(&self.chars, from)
             && (ends_line || !boundary::splits_token(&self.chars, until));
@@ -252,7 +252,7 @@ impl Haystack {
 
     /// Returns the number of letters missing from the last word of a long quotation. The match includes them, so that
     /// the citation agrees with the file. Numbers are never completed.
-    fn rest_of_word(&self, until: usize, quotation: &Quotation<'_>) -> usize {
+    fn missing_word_chars(&self, until: usize, quotation: &Quotation<'_>) -> usize {
         let is_letter = |sign: &&FoldedChar| is_part_of_word(sign.character) && !sign.character.is_numeric();
         let is_within = until
             .checked_sub(1)

@@ -82,7 +82,7 @@ impl Redactor {
         for (name, value) in secrets {
             for value in with_nested_secrets(value) {
                 if value.len() >= BYTES_MIN && !JSON_LITERALS.contains(&value.as_str()) {
-                    let found = forms_of(&value).into_iter().chain(lines_of(&value));
+                    let found = encoded_forms(&value).into_iter().chain(line_forms(&value));
                     forms.extend(found.flat_map(with_decoded_variants).map(|form| (form, name)));
                     longest = longest.max(value.len());
                 }
@@ -327,9 +327,9 @@ fn gather_secrets(value: &Value, found: &mut Vec<String>) {
 }
 
 /// Returns the encodings in which a value is commonly echoed.
-fn forms_of(value: &str) -> Vec<Vec<u8>> {
+fn encoded_forms(value: &str) -> Vec<Vec<u8>> {
     let bytes = value.as_bytes();
-    let mut forms = vec![value.to_owned(), hex(bytes, lower), hex(bytes, upper)];
+    let mut forms = vec![value.to_owned(), hex(bytes, lower_hex), hex(bytes, upper_hex)];
     if value.len() >= LINE_BYTES_MIN {
         // A secret that is used in a host name is echoed in lower case, so match that form too.
         forms.push(value.to_ascii_lowercase());
@@ -363,7 +363,7 @@ fn with_decoded_variants(form: Vec<u8>) -> Vec<Vec<u8>> {
 }
 
 /// Returns the individual lines that a value can be printed as: its own lines, and the lines of its wrapped encodings.
-fn lines_of(value: &str) -> Vec<Vec<u8>> {
+fn line_forms(value: &str) -> Vec<Vec<u8>> {
     // PEM delimiters are the same for all keys.
     let own = value
         .lines()
@@ -377,7 +377,7 @@ fn lines_of(value: &str) -> Vec<Vec<u8>> {
         lines.extend(encoded[..last].chunks(columns).map(<[u8]>::to_vec));
     }
     let digits = value.as_bytes().chunks(BYTES_IN_HEX_LINE);
-    lines.extend(digits.map(|bytes| hex(bytes, lower).into_bytes()));
+    lines.extend(digits.map(|bytes| hex(bytes, lower_hex).into_bytes()));
     lines.retain(|line| line.len() >= LINE_BYTES_MIN);
     lines
 }
@@ -386,11 +386,11 @@ fn hex(bytes: &[u8], digits: fn(u8) -> String) -> String {
     bytes.iter().map(|byte| digits(*byte)).collect()
 }
 
-fn lower(byte: u8) -> String {
+fn lower_hex(byte: u8) -> String {
     format!("{byte:02x}")
 }
 
-fn upper(byte: u8) -> String {
+fn upper_hex(byte: u8) -> String {
     format!("{byte:02X}")
 }
 

@@ -9,13 +9,13 @@ const RESET_SECONDS_MAX: f64 = 1e9;
 
 /// Returns the delay that `Retry-After` requests, in any of its common forms. `header` looks up a header's value.
 pub fn requested_delay<'a>(header: impl Fn(&str) -> Option<&'a str>, now: Timestamp) -> Option<Duration> {
-    if let Some(ms) = header("retry-after-ms").and_then(number) {
+    if let Some(ms) = header("retry-after-ms").and_then(parse_number) {
         return seconds(ms / 1000.0);
     }
     let value = header("retry-after")?.trim();
-    number(value).map_or_else(
+    parse_number(value).map_or_else(
         || {
-            Some(until(
+            Some(time_until(
                 httpdate::parse_http_date(value)
                     .ok()?
                     .duration_since(UNIX_EPOCH)
@@ -33,15 +33,15 @@ pub fn rate_limit_delay<'a>(header: impl Fn(&str) -> Option<&'a str>, now: Times
         .iter()
         .find_map(|prefix| {
             header(&format!("{prefix}-remaining")).filter(|left| left.trim() == "0")?;
-            match number(header(&format!("{prefix}-reset"))?)? {
+            match parse_number(header(&format!("{prefix}-reset"))?)? {
                 reset if reset < RESET_SECONDS_MAX => seconds(reset),
-                reset if reset < 1000.0 * RESET_SECONDS_MAX => Some(until(seconds(reset)?, now)),
-                reset_ms => Some(until(seconds(reset_ms / 1000.0)?, now)),
+                reset if reset < 1000.0 * RESET_SECONDS_MAX => Some(time_until(seconds(reset)?, now)),
+                reset_ms => Some(time_until(seconds(reset_ms / 1000.0)?, now)),
             }
         })
 }
 
-fn number(text: &str) -> Option<f64> {
+fn parse_number(text: &str) -> Option<f64> {
     text.trim().parse().ok()
 }
 
@@ -49,6 +49,6 @@ fn seconds(count: f64) -> Option<Duration> {
     Duration::try_from_secs_f64(count).ok()
 }
 
-fn until(since_epoch: Duration, now: Timestamp) -> Duration {
+fn time_until(since_epoch: Duration, now: Timestamp) -> Duration {
     since_epoch.saturating_sub(Duration::from_millis(now.0))
 }

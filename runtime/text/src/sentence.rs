@@ -31,10 +31,10 @@ pub fn split(text: &str) -> Vec<(usize, &str)> {
         if end < text.len() && continues && !so_far.ends_with('\n') {
             continue;
         }
-        push_spaced(&mut sentences, text, start..end);
+        push_split_at_spaces(&mut sentences, text, start..end);
         start = end;
     }
-    push_spaced(&mut sentences, text, start..text.len());
+    push_split_at_spaces(&mut sentences, text, start..text.len());
     sentences
 }
 
@@ -66,7 +66,7 @@ fn unicode_boundaries(text: &str) -> Vec<usize> {
 }
 
 /// Adds a sentence, splitting it at spaces if its script has no full stops.
-fn push_spaced<'a>(out: &mut Vec<(usize, &'a str)>, text: &'a str, range: std::ops::Range<usize>) {
+fn push_split_at_spaces<'a>(out: &mut Vec<(usize, &'a str)>, text: &'a str, range: std::ops::Range<usize>) {
     let mut start = range.start;
     let mut chars = 0_usize;
     let mut syllabic = 0_usize;

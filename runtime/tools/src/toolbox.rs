@@ -67,7 +67,7 @@ struct BuiltinToolEntry {
 
 impl BuiltinToolEntry {
     fn new<T: RunBuiltinTool>() -> Arc<Self> {
-        let arguments = ArgumentSchema::of::<T>();
+        let arguments = ArgumentSchema::for_type::<T>();
         Arc::new(Self {
             spec: ToolSpec {
                 name: T::NAME.to_owned(),
@@ -250,7 +250,7 @@ pub fn post_artifact_spec() -> ToolSpec {
         description: "Posts a version of an artifact to the job's blackboard, where it is reviewed. \
                       Posting again under the same name makes a new version."
             .to_owned(),
-        schema: Arc::new(ArgumentSchema::of::<PostArtifact>().schema().clone()),
+        schema: Arc::new(ArgumentSchema::for_type::<PostArtifact>().schema().clone()),
         effect: EffectClass::IdempotentWrite,
     }
 }

@@ -67,7 +67,7 @@ impl FilterState {
             let records = shown
                 .filter(|_| rejections >= HIDE_RECORDS_AFTER)
                 .into_iter()
-                .flat_map(record_texts);
+                .flat_map(note_and_reminder_texts);
             self.suspects
                 .extend(records.map(|text| Digest::of(text.as_bytes())));
         }
@@ -94,10 +94,10 @@ pub(super) fn restore_reminders(
 /// Whether any answered turns, notes or reminders are hidden in `context`.
 pub fn hides_turns(context: &TurnContext) -> bool {
     context.history.iter().any(|turn| turn.message == HIDDEN)
-        || record_texts(context).any(|text| text == HIDDEN)
+        || note_and_reminder_texts(context).any(|text| text == HIDDEN)
 }
 
-fn record_texts(context: &TurnContext) -> impl Iterator<Item = &String> {
+fn note_and_reminder_texts(context: &TurnContext) -> impl Iterator<Item = &String> {
     context
         .notes
         .values()

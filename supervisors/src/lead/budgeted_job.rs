@@ -65,14 +65,14 @@ impl Deref for BudgetedJob {
 
 impl BudgetedJob {
     /// Applies an event's effects on parent-child accounting. Must run before the event is applied to the job state.
-    fn apply_to_tree(&mut self, event: &JobEvent) {
+    fn apply_child_accounting(&mut self, event: &JobEvent) {
         if let JobEvent::ChildChanged { task_id, child } = event {
             let (holder, step_id) = child.reservation();
-            self.ledger.adopt(holder, step_id, Amount::ZERO);
+            self.ledger.restore_reservation(holder, step_id, Amount::ZERO);
             self.ledger
                 .settle(step_id, self.children.uncharged(*task_id, child));
             if let ChildPhase::Running(grant) = child.phase {
-                self.ledger.adopt(holder, step_id, grant);
+                self.ledger.restore_reservation(holder, step_id, grant);
             }
         }
         match event {
@@ -114,7 +114,7 @@ impl BudgetedJob {
 
     /// Applies one journal event to the state and the ledger.
     pub fn apply(&mut self, event: &JobEvent) {
-        self.apply_to_tree(event);
+        self.apply_child_accounting(event);
         self.state.apply(event);
         self.restarts.apply(event);
         if let JobEvent::JobPaused { reason, detail, .. } = event
@@ -148,14 +148,14 @@ impl BudgetedJob {
                 task_id,
                 step_id,
                 amount,
-            } => self.ledger.adopt(*task_id, *step_id, *amount),
+            } => self.ledger.restore_reservation(*task_id, *step_id, *amount),
             JobEvent::BudgetReleased { step_id, .. } => self.ledger.release(*step_id),
             JobEvent::StepRecorded { step, .. } => self.ledger.settle(step.step_id, step.cost),
             JobEvent::StepAsked { step_id, .. } => self.ledger.mark_sent(*step_id),
             JobEvent::StepLost { step_id, cost, .. } => self.ledger.charge_lost_call(*step_id, *cost),
             JobEvent::TaskStarted { task_id, .. } if self.has_agent(*task_id) => self.charge_agent(*task_id),
             JobEvent::WaitEnded { task_id, outcome } if !outcome.spent.is_zero() => {
-                self.open_account(*task_id);
+                self.open_task_account(*task_id);
             }
             JobEvent::JobPaused { wall_ms, .. }
             | JobEvent::JobSucceeded { wall_ms, .. }
@@ -172,7 +172,7 @@ impl BudgetedJob {
     /// consistent.
     pub fn check(&self) -> Result<(), String> {
         self.ledger
-            .check()
+            .check_invariants()
             .map_err(|broken| format!("budget: {broken:?}"))?;
         if self.ledger.committed() != self.spent {
             let ledger = self.ledger.committed();
@@ -193,7 +193,7 @@ impl BudgetedJob {
 
     /// Returns the remaining wall time budget in milliseconds, or `None` if it is unlimited.
     pub fn wall_left_ms(&self) -> Option<u64> {
-        self.ledger.left(Dimension::Wall)
+        self.ledger.remaining(Dimension::Wall)
     }
 
     /// Returns the per-task step limit.
@@ -211,7 +211,7 @@ impl BudgetedJob {
             .is_some_and(|spec| spec.budget.steps == Some(spec.work.steps_per_task_max.into()));
         self.ledger.raise_limits(limits);
         let is_for_tasks =
-            are_equal || self.has_paused_over_steps || self.ledger.left(Dimension::Steps).is_none();
+            are_equal || self.has_paused_over_steps || self.ledger.remaining(Dimension::Steps).is_none();
         let steps = limits
             .steps
             .filter(|steps| is_for_tasks && Some(*steps) > self.steps_per_task_max());
@@ -223,13 +223,13 @@ impl BudgetedJob {
             .iter()
             .filter(|(_, task)| task.status == TaskStatus::Running);
         for task_id in running.map(|(task_id, _)| *task_id).collect::<Vec<_>>() {
-            self.open_account(task_id);
+            self.open_task_account(task_id);
         }
     }
 
     /// Sets a task's limits to its plan node's budget, counted from the start of its current work, minus the cost of
     /// its subtasks.
-    fn open_account(&mut self, task_id: TaskId) {
+    fn open_task_account(&mut self, task_id: TaskId) {
         let Some((_, node)) = self.state.node_of(task_id) else {
             return;
         };
@@ -265,7 +265,7 @@ impl BudgetedJob {
     /// Charges an attempt's agent to the budget. This also opens the task's account, because a task has none while it
     /// is queued.
     fn charge_agent(&mut self, task_id: TaskId) {
-        self.open_account(task_id);
+        self.open_task_account(task_id);
         // The limit was checked before the event was written.
         let _ = self.ledger.charge(
             Some(task_id),

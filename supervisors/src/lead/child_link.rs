@@ -95,7 +95,7 @@ impl<'a> ChildLink<'a> {
                     || since(*at) > CHECK_AFTER && (is_awaited || since(changed_at) > CHECK_AFTER)
             };
             if applied.as_ref().is_none_or(is_due) {
-                match self.apply(&order, is_awaited).await {
+                match self.send_order(&order, is_awaited).await {
                     Ok(name) => {
                         node = Some(name);
                         applied = Some((order, clock.mono()));
@@ -113,7 +113,7 @@ impl<'a> ChildLink<'a> {
         }
     }
 
-    async fn apply(&self, order: &ChildOrder, has_answers: bool) -> Result<String, UserError> {
+    async fn send_order(&self, order: &ChildOrder, has_answers: bool) -> Result<String, UserError> {
         let host = self
             .host
             .ok_or_else(|| UserError::new(&codes::DEFECT, "this node cannot run child jobs"))?;

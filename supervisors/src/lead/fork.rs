@@ -143,7 +143,7 @@ impl ForkParent {
         let mut recording = Recording::new(store, same_tools.cloned().collect());
         for (theirs, own) in self.served_tasks() {
             if let Some(task) = self.job.tasks.get(&theirs) {
-                recording.add(
+                recording.add_task(
                     own,
                     &task.steps,
                     fork.tasks.get(&own).map_or(&[], |task| &task.steps),
@@ -153,7 +153,7 @@ impl ForkParent {
         recording
     }
 
-    pub(crate) fn knowledge(mut self, live: Arc<dyn Knowledge>) -> RecordedKnowledge {
+    pub(crate) fn into_knowledge(mut self, live: Arc<dyn Knowledge>) -> RecordedKnowledge {
         let served: Vec<_> = self
             .served_tasks()
             .filter(|(theirs, _)| self.job.tasks.get(theirs).is_some())
@@ -165,7 +165,7 @@ impl ForkParent {
             .copied()
             .collect::<Vec<_>>()
         {
-            let pairs = receipts_of(theirs).zip(receipts_of(own));
+            let pairs = receipt_ids(theirs).zip(receipt_ids(own));
             receipts.extend(pairs.filter_map(|(theirs, own)| Some((own, self.receipts.remove(&theirs)?))));
         }
         let none = SnapshotRef {
@@ -181,7 +181,7 @@ impl ForkParent {
     }
 }
 
-fn receipts_of(task_id: TaskId) -> impl Iterator<Item = ReceiptId> {
+fn receipt_ids(task_id: TaskId) -> impl Iterator<Item = ReceiptId> {
     let others =
         [AgentKind::Critic, AgentKind::Planner].map(|kind| ReceiptId::derive(task_id, kind.as_str()));
     (0..RoutingSpec::MODELS_MAX)

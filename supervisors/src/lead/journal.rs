@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anthill_contracts::fault::FaultKind;
 use anthill_contracts::id::JobId;
-use anthill_contracts::ports::store::{Append, Durable, Store, StoreError};
+use anthill_contracts::ports::store::{Append, DurabilityFuture, Store, StoreError};
 use futures::future::BoxFuture;
 
 use super::budgeted_job::BudgetedJob;
@@ -21,7 +21,10 @@ pub(crate) async fn append_with_retry(store: &dyn Store, append: Append) -> Resu
 }
 
 /// Enqueues a frame, retrying while the store's queue is full. The lead cannot make progress without it anyway.
-pub(crate) async fn enqueue_with_retry(store: &dyn Store, append: Append) -> Result<Durable, StoreError> {
+pub(crate) async fn enqueue_with_retry(
+    store: &dyn Store,
+    append: Append,
+) -> Result<DurabilityFuture, StoreError> {
     retry_transient(|| store.enqueue(append.clone())).await
 }
 

@@ -294,7 +294,7 @@ impl<B: MutantConfig> Lead<B> {
     }
 
     /// Returns the handler for plan nodes that need no agent.
-    fn agentless(&mut self) -> AgentlessNodes<'_> {
+    fn agentless_nodes(&mut self) -> AgentlessNodes<'_> {
         AgentlessNodes {
             journal: &mut self.journal,
             nodes: &mut self.nodes,
@@ -382,7 +382,7 @@ impl<B: MutantConfig> Lead<B> {
             LeadInput::BackoffOver { task_id } if self.draining_tasks.contains(&task_id) => {
                 self.stop_cancelled_task(task_id);
             }
-            LeadInput::BackoffOver { task_id } => self.crashes().end_backoff(task_id),
+            LeadInput::BackoffOver { task_id } => self.crash_handler().end_backoff(task_id),
             LeadInput::ExpiryDue => self.expiry_timer = None,
             LeadInput::WallTimeExhausted => self.on_wall_time_exhausted(),
             LeadInput::Flush => self.journal.outbox.buffered = 0,

@@ -35,7 +35,7 @@ use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::conversations::TurnHost;
 use anthill_contracts::ports::knowledge::Knowledge;
 use anthill_contracts::ports::model::Models;
-use anthill_contracts::ports::native::Natives;
+use anthill_contracts::ports::native::NativeRegistry;
 use anthill_contracts::ports::policy::Policy;
 use anthill_contracts::ports::sources::{
     DocumentListing, InputSources, LocatedQuote, SourceError, SourcesRef,
@@ -109,7 +109,7 @@ pub(crate) struct LeadServices {
 /// The node-wide dependencies of agents.
 #[derive(Clone)]
 pub(crate) struct NodePorts {
-    pub(crate) natives: Arc<Natives>,
+    pub(crate) natives: Arc<NativeRegistry>,
     pub(crate) programs: Arc<dyn anthill_contracts::ports::program::Programs>,
     pub(crate) bundles: BundleCache,
     pub(crate) models: Arc<dyn Models>,
@@ -244,14 +244,14 @@ impl Actor for LeadActor {
     ) -> Result<Self::State, ActorProcessingErr> {
         let job_progress = arguments.job_progress.clone();
         let slot = Arc::clone(&arguments.slot);
-        slot.lead_vitals.started(myself.get_cell());
+        slot.lead_vitals.set_cell(myself.get_cell());
         let error = match LeadShell::open(myself.clone(), arguments).await {
             Ok(shell) => return Ok(Some(shell)),
             Err(error) => error,
         };
         let is_lost = error.downcast_ref().is_some_and(StoreError::is_ownership_lost);
         // If this lead replaces a crashed one, its supervisor retries the start, so the run has not ended.
-        if is_lost || !slot.was_occupied() {
+        if is_lost || !slot.has_had_lead() {
             job_progress.mark_ended(start_failure(error.as_ref()));
         }
         if !is_lost {
@@ -303,7 +303,7 @@ impl Actor for LeadActor {
         state: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
         let Some(shell) = state else { return Ok(()) };
-        let Some((actor, detail)) = branches::exit_of(event) else {
+        let Some((actor, detail)) = branches::parse_exit(event) else {
             return Ok(());
         };
         if shell
@@ -350,7 +350,7 @@ impl LeadShell {
         let spec = job.spec.clone().or_else(|| arguments.spec.clone());
         let spec = spec.as_deref();
         let roles = services.ports.bundles.load_roles(spec, &*services.store).await?;
-        let roles = roles.as_of(PromptVersion::in_events(&arguments.initial_events).max(job.prompts));
+        let roles = roles.as_of(PromptVersion::from_events(&arguments.initial_events).max(job.prompts));
         let mut ports = agent_ports(&arguments, spec, &roles)?;
         let point = fork_point(&job, &arguments.initial_events);
         let inheritance = Box::pin(load_inheritance(
@@ -457,7 +457,7 @@ impl LeadShell {
         let cx = self.context();
         self.machine.step(cx, input, &mut steps);
         if self.machine.has_buffered_events() && !std::mem::replace(&mut self.is_flush_armed, true) {
-            self.input_after(FLUSH_MS, LeadInput::Flush);
+            self.schedule_input(FLUSH_MS, LeadInput::Flush);
         }
         let waits = self.machine.waits_for_budget();
         self.budget_waits
@@ -502,10 +502,10 @@ impl LeadShell {
             LeadAction::OpenBlackboard { versions } => {
                 let opened = self.ports.blackboard.open(versions, self.myself.get_cell());
                 let cell = opened.await?;
-                self.arguments.slot.blackboard_vitals.started(cell.clone());
+                self.arguments.slot.blackboard_vitals.set_cell(cell.clone());
                 self.blackboard = Some(cell);
             }
-            LeadAction::ShowVersion(version) => self.show_version(version),
+            LeadAction::ShowVersion(version) => self.publish_version(version),
             LeadAction::Child(order) => self.order_child(order),
             LeadAction::StartAgent(plan) => self.start_agent(*plan).await?,
             LeadAction::SendCommand(key, order) => {
@@ -514,9 +514,9 @@ impl LeadShell {
             }
             LeadAction::ArmWallTimer { left_ms } => self.arm_wall_timer(left_ms),
             LeadAction::ArmBackoff { task_id, wait_ms } => {
-                self.input_after(wait_ms, LeadInput::BackoffOver { task_id });
+                self.schedule_input(wait_ms, LeadInput::BackoffOver { task_id });
             }
-            LeadAction::ArmExpiry { wait_ms } => self.input_after(wait_ms, LeadInput::ExpiryDue),
+            LeadAction::ArmExpiry { wait_ms } => self.schedule_input(wait_ms, LeadInput::ExpiryDue),
             LeadAction::Reply(outcome) => self.arguments.slot.reply(outcome),
             LeadAction::StopWaiting(key) => {
                 // An agent that has not started yet gets this notification when it starts.
@@ -535,7 +535,7 @@ impl LeadShell {
         Ok(())
     }
 
-    fn show_version(&self, version: Arc<ArtifactVersion>) {
+    fn publish_version(&self, version: Arc<ArtifactVersion>) {
         if let (Err(error), Some(blackboard)) = (self.ports.blackboard.record(version), &self.blackboard) {
             // The restarted blackboard gets all recorded versions.
             warn!(job_id = %self.arguments.job_id, %error, "failed to send a version to the blackboard");
@@ -693,7 +693,7 @@ impl LeadShell {
         });
     }
 
-    fn input_after(&mut self, wait_ms: u64, input: LeadInput) {
+    fn schedule_input(&mut self, wait_ms: u64, input: LeadInput) {
         self.spawn(async move {
             tokio::time::sleep(Duration::from_millis(wait_ms)).await;
             input_message(input)

@@ -16,7 +16,7 @@ use super::machine::{Inheritance, TurnWrites};
 pub type TurnWritesSource =
     Arc<dyn Fn(TenantId, String) -> BoxFuture<'static, Result<Vec<TurnWrites>, UserError>> + Send + Sync>;
 
-pub(crate) async fn writes_of(
+pub(crate) async fn load_turn_writes(
     store: &dyn Store,
     row: &JobRow,
     is_interrupted: bool,
@@ -45,7 +45,7 @@ pub(super) async fn inherit_writes(
             Some(row) if row.seq != turn.seq => {
                 turn = TurnWrites {
                     is_interrupted: turn.is_interrupted,
-                    ..writes_of(store, &row, true).await?
+                    ..load_turn_writes(store, &row, true).await?
                 }
             }
             Some(_) => {}

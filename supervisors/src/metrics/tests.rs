@@ -11,13 +11,13 @@ fn rare_events_have_their_own_counters() {
     recorded.check("anthill_supervisors_left_jobs_total 1");
     job_failed_over();
     recorded.check("anthill_supervisors_failovers_total 1");
-    jobs_unclaimed(3);
+    set_jobs_unclaimed(3);
     recorded.check("anthill_supervisors_unclaimed_jobs 3");
     collection_failed();
     recorded.check("anthill_supervisors_failed_collections_total 1");
     init_role(&TenantId::default(), "digger", 2);
     recorded.check("anthill_supervisors_tier_runs_total{role=\"digger\",tier=\"2\",outcome=\"refused\"} 0");
-    quarantined(1);
+    record_quarantines(1);
     recorded.check("anthill_supervisors_quarantines_total{strategy=\"one_for_one\",kind=\"worker\"} 1");
     recall_timed_out("worker");
     recorded.check("anthill_supervisors_recall_timeouts_total{agent=\"worker\"} 1");

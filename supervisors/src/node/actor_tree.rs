@@ -60,7 +60,7 @@ impl Node {
         runs.sort_by_key(|(job_id, run)| (run.tenant.clone(), job_id.is_child(), *job_id));
         let mut omitted = runs.len().saturating_sub(JOBS_MAX);
         runs.truncate(JOBS_MAX);
-        let views = join_all(runs.iter().map(|(_, run)| view_of(run))).await;
+        let views = join_all(runs.iter().map(|(_, run)| fetch_lead_view(run))).await;
         for ((job_id, run), view) in runs.iter().zip(views) {
             let tenant = Some(run.tenant.clone());
             if tree.actors.last().is_some_and(|last| last.tenant != tenant) {
@@ -99,7 +99,7 @@ impl Node {
     }
 }
 
-async fn view_of(run: &RunHandle) -> LeadView {
+async fn fetch_lead_view(run: &RunHandle) -> LeadView {
     let Ok(lead) = run.slot.lead.get() else {
         return LeadView::default();
     };

@@ -56,7 +56,7 @@ struct CallClient {
 impl CallClaim {
     /// Starts the call, which continues even if the client disconnects. The future resolves once the job's end is
     /// durable.
-    pub fn make(
+    pub fn start(
         self,
         question: Box<AskRequest>,
         deltas: DeltaSink,
@@ -68,12 +68,12 @@ impl CallClaim {
             deltas,
             replied,
         }));
-        async { Ok(*reply.await.map_err(|_| error_of_call("its job has ended"))??) }
+        async { Ok(*reply.await.map_err(|_| call_error("its job has ended"))??) }
     }
 }
 
 /// Builds the error for a call whose job ended with `detail`. A failure's detail contains its error code.
-pub fn error_of_call(detail: &str) -> UserError {
+pub fn call_error(detail: &str) -> UserError {
     let coded = detail.match_indices("AH").find_map(|(at, _)| {
         let (code, message) = detail[at..].split_once(": ")?;
         Some(UserError::new(codes::find(code)?, message))
@@ -153,15 +153,18 @@ struct CallRun {
 impl CallRun {
     async fn run(mut self: Box<Self>, client: oneshot::Receiver<CallClient>) {
         let client = tokio::select! {
-            client = tokio::time::timeout(CLIENT_WAIT, client) => client.ok().and_then(Result::ok).ok_or_else(client_gone),
-            () = self.slot.stopped() => Err(PlainCallError::Stopped),
+            client = tokio::time::timeout(CLIENT_WAIT, client) => client.ok().and_then(Result::ok).ok_or_else(client_gone_error),
+            () = self.slot.wait_stopped() => Err(PlainCallError::Stopped),
         };
         let (outcome, replied) = match client {
             Ok(CallClient {
                 question,
                 deltas,
                 replied,
-            }) => (self.make(question, deltas).await.map(Box::new), Some(replied)),
+            }) => (
+                self.call_model(question, deltas).await.map(Box::new),
+                Some(replied),
+            ),
             Err(unanswered) => (Err(unanswered), None),
         };
         let reply = Box::pin(self.end(outcome)).await;
@@ -169,7 +172,7 @@ impl CallRun {
         drop(replied.map(|replied| replied.send(reply)));
     }
 
-    async fn make(
+    async fn call_model(
         &mut self,
         question: Box<AskRequest>,
         client: DeltaSink,
@@ -200,7 +203,7 @@ impl CallRun {
             journal: &mut self.journal,
             stopped: Box::pin(async move {
                 tokio::select! {
-                    () = slot.stopped() => {}
+                    () = slot.wait_stopped() => {}
                     // The run ends from outside only if the node's supervision tree is gone.
                     _ = run.wait_end() => {}
                 }
@@ -225,10 +228,10 @@ impl CallRun {
             }
             Err(PlainCallError::Stopped) => {
                 self.journal.cancel(None).await?;
-                error_of_call("it was cancelled, or its node is stopping")
+                call_error("it was cancelled, or its node is stopping")
             }
             Err(PlainCallError::Failed(AgentFailure { reason, detail, .. })) => {
-                let error = error_of_call(&detail);
+                let error = call_error(&detail);
                 self.journal.fail(reason, detail).await?;
                 error
             }
@@ -242,7 +245,7 @@ impl CallRun {
     }
 }
 
-fn client_gone() -> PlainCallError {
+fn client_gone_error() -> PlainCallError {
     PlainCallError::Failed(AgentFailure {
         reason: ReasonCode::ProgramFailed,
         detail: "the client that made the call is gone".to_owned(),
@@ -258,6 +261,6 @@ fn blocker_error(blocker: &Blocker) -> UserError {
     let message = message.split(": the job stays").next().unwrap_or_default();
     match blocker {
         Blocker::Budget(_) => UserError::new(&codes::BUDGET_SPENT, message),
-        _ => error_of_call(message),
+        _ => call_error(message),
     }
 }

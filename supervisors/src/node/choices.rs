@@ -15,7 +15,7 @@ use anthill_contracts::ports::store::{JobRow, StoreError};
 use super::bundles::PreparedBundle;
 use super::{InputCheck, Node, defect};
 use crate::lead::machine::TurnWrites;
-use crate::lead::turns::{TurnWritesSource, writes_of};
+use crate::lead::turns::{TurnWritesSource, load_turn_writes};
 use crate::submission_choices::{Chooser, has_choices, has_needs};
 
 impl Node {
@@ -32,13 +32,13 @@ impl Node {
 
     /// Returns the writes that a finished turn shares with later ones.
     pub async fn turn_writes(&self, row: &JobRow, is_interrupted: bool) -> Result<TurnWrites, StoreError> {
-        writes_of(&*self.services.store, row, is_interrupted).await
+        load_turn_writes(&*self.services.store, row, is_interrupted).await
     }
 
     /// Returns a function that checks whether the job's current run on this node has ended without finishing the job,
     /// for example by pausing. Later runs do not affect its result.
     pub fn interruption(&self, job_id: JobId) -> Option<Arc<dyn Fn() -> bool + Send + Sync>> {
-        Some(self.runs.get(job_id)?.job_progress.interruption())
+        Some(self.runs.get(job_id)?.job_progress.interruption_check())
     }
 
     /// Sets the directory in which plan nodes with `needs` find the roles of SDK workers.

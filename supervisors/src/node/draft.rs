@@ -14,7 +14,7 @@ use anthill_contracts::ports::program::Program;
 /// Applies the operator's draft policy to a spec. Fails if the bundle's rules are invalid, or if a draft or fork could
 /// cause effects outside the effect ledger. A draft uses no knowledge unless it is a fork, which is shown its parent's
 /// receipts.
-pub(super) fn apply(
+pub(super) fn apply_policy(
     mut spec: Arc<JobSpec>,
     bundle: &Bundle,
     policy: &dyn Policy,

@@ -50,7 +50,7 @@ impl OutcomeReplay {
     pub(super) fn start(store: Arc<dyn Store>, knowledge: KnowledgeHandle, now: Timestamp) -> Self {
         let mut task = JoinSet::new();
         task.spawn(async move {
-            match catch_up(&*store, &knowledge, now).await {
+            match replay_outcomes(&*store, &knowledge, now).await {
                 Ok(0) => {}
                 Ok(told) => info!(
                     told,
@@ -73,7 +73,7 @@ impl OutcomeReplay {
 }
 
 /// Reports the run outcomes that no lead has reported, and returns how many were accepted.
-async fn catch_up(
+async fn replay_outcomes(
     store: &dyn Store,
     knowledge: &KnowledgeHandle,
     now: Timestamp,

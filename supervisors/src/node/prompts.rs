@@ -30,9 +30,9 @@ impl Node {
     pub(super) async fn prompt_version(&self, provenance: &Provenance) -> Result<PromptVersion, UserError> {
         if let Some(fork) = provenance.fork {
             let first = self.arguments.store.frames(fork.parent, 1, 1).await?;
-            return Ok(first
-                .first()
-                .map_or(PromptVersion::V1, |frame| PromptVersion::in_events(&frame.events)));
+            return Ok(first.first().map_or(PromptVersion::V1, |frame| {
+                PromptVersion::from_events(&frame.events)
+            }));
         }
         Ok(match self.format_check.get() {
             Some(check) if !check(PROMPTS_FORMAT).await? => PromptVersion::V1,

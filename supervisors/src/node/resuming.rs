@@ -10,7 +10,7 @@ use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
 use serde_json::Value;
 
-use super::{InputCheck, JobRun, Node, defect, offline_jobs, wait_gone};
+use super::{InputCheck, JobRun, Node, defect, offline_jobs, wait_for_cleanup};
 use crate::lead::budgeted_job::BudgetedJob;
 use crate::lead::journal::fold;
 use crate::lead::machine::{Invalidation, JobRequest};
@@ -35,7 +35,7 @@ impl Node {
         topup: Option<BudgetLimits>,
         wrong: (TaskId, String),
     ) -> Result<JobRun, UserError> {
-        reject_call(job_id)?;
+        ensure_not_call(job_id)?;
         let row = self.row(job_id).await?;
         if row.status == JobStatus::Cancelled {
             return Err(already_ended_error(&row));
@@ -46,7 +46,7 @@ impl Node {
             return Err(UserError::new(&codes::REQUEST_INVALID, message));
         }
         let (task_id, because) = wrong;
-        let invalid = Some(invalidation(&job, task_id, because)?);
+        let invalid = Some(build_invalidation(&job, task_id, because)?);
         let begin = |arguments: LeadArguments| LeadArguments {
             topup,
             invalidation: invalid,
@@ -59,7 +59,7 @@ impl Node {
     /// Sends a request to a job's running lead, and waits until its effects are durable. Returns `false` if the job has
     /// no lead, or if the run ends first.
     pub async fn send_request(&self, job_id: JobId, request: JobRequest) -> Result<bool, UserError> {
-        reject_call(job_id)?;
+        ensure_not_call(job_id)?;
         let run = self.runs.get(job_id);
         let Some(run) = run.filter(|run| run.job_progress.outcome().is_none()) else {
             return Ok(false);
@@ -131,7 +131,7 @@ impl Node {
         }
         if let Some(run) = self.runs.get(row.job_id) {
             // The run has ended and is about to be cleaned up.
-            wait_gone(&run.job_progress).await?;
+            wait_for_cleanup(&run.job_progress).await?;
         }
         let store = &*self.arguments.store;
         let clock = &*self.arguments.clock;
@@ -206,7 +206,7 @@ impl Node {
     }
 }
 
-fn reject_call(job_id: JobId) -> Result<(), UserError> {
+fn ensure_not_call(job_id: JobId) -> Result<(), UserError> {
     if job_id.is_call() {
         let message = format!(
             "{job_id} is a model call, which can only be cancelled; to repeat it, send its request again"
@@ -222,7 +222,7 @@ fn already_ended_error(row: &JobRow) -> UserError {
 }
 
 /// Checks that a task can be redone, and builds the invalidation request for the lead.
-fn invalidation(job: &JobState, task_id: TaskId, because: String) -> Result<Invalidation, UserError> {
+fn build_invalidation(job: &JobState, task_id: TaskId, because: String) -> Result<Invalidation, UserError> {
     let task = job.tasks.get(&task_id);
     let counts = |task: &&TaskState| {
         let node = task.node.and_then(|index| job.nodes.get(index));

@@ -83,10 +83,10 @@ impl RunRegistry {
         job_progress.mark_ended(end);
         if let Some(end) = job_progress.outcome().filter(|end| end.problem.is_some()) {
             // Store the outcome before removing the run, so that a late watcher still finds it.
-            self.remember(job_id, end);
+            self.remember_end(job_id, end);
         }
         occupied.remove();
-        job_progress.mark_gone();
+        job_progress.mark_cleaned_up();
     }
 
     /// Removes every run.
@@ -121,7 +121,7 @@ impl RunRegistry {
         ended.map(|(_, end)| end.clone())
     }
 
-    fn remember(&self, job_id: JobId, end: JobEnd) {
+    fn remember_end(&self, job_id: JobId, end: JobEnd) {
         let mut untold = self.unjournaled_ends();
         if untold.len() >= UNJOURNALED_ENDS_MAX {
             untold.pop_front();

@@ -130,7 +130,7 @@ async fn node(store: Arc<dyn Store>) -> Node {
         toolbox: Arc::new(StandardToolbox::new()),
         answer_tool: post_artifact_spec(),
         open_sources: Arc::new(|spec| {
-            let sources = FolderSources::open(&spec.inputs, SourceLimits::of(&spec.work))?;
+            let sources = FolderSources::open(&spec.inputs, SourceLimits::from_spec(&spec.work))?;
             Ok(Arc::new(sources) as SourcesRef)
         }),
         bundles: crate::testing::bundles(),
@@ -268,9 +268,9 @@ async fn wait_for_run_cleanup_times_out() {
         let job_progress = JobProgress::default();
         let clearing = async {
             tokio::time::sleep(after).await;
-            job_progress.mark_gone();
+            job_progress.mark_cleaned_up();
         };
-        let (waited, ()) = tokio::join!(wait_gone(&job_progress), clearing);
+        let (waited, ()) = tokio::join!(wait_for_cleanup(&job_progress), clearing);
         assert_eq!(waited.is_ok(), expected, "after {after:?}");
     }
 }

@@ -68,7 +68,7 @@ impl Node {
             is_of_job: verdict.task_id.is_none(),
             ..verdict.rating.into()
         };
-        let teaching = teaching_terms(store, job_id, on_run.lesson.is_some(), terms).await?;
+        let teaching = complete_verdict_context(store, job_id, on_run.lesson.is_some(), terms).await?;
         let mut receipts = Vec::new();
         for (job_id, tasks) in tasks {
             receipts.extend(self.worker_receipts(store, *job_id, tasks).await?);
@@ -103,7 +103,7 @@ impl Node {
             }
         }
         if on_run.lesson.is_some() && response.lessons.is_empty() {
-            return Err(rejected(
+            return Err(verdict_error(
                 "every task has a verdict of its own: name the task to correct",
             ));
         }
@@ -157,13 +157,13 @@ fn check_receipts(verdict: &JobVerdict, receipts: usize) -> Result<(), UserError
         let subject = verdict
             .task_id
             .map_or_else(|| "any finished task".to_owned(), |task_id| task_id.to_string());
-        return Err(rejected(&format!(
+        return Err(verdict_error(&format!(
             "no receipt for {subject}: no agent worked on it, its job does not use knowledge, or it is older than \
              `knowledge.keep_receipts`"
         )));
     }
     if receipts > 1 && verdict.answer.is_some() {
-        return Err(rejected(&format!(
+        return Err(verdict_error(&format!(
             "an answer belongs to one task, and the job has {receipts}: name the task"
         )));
     }
@@ -172,7 +172,7 @@ fn check_receipts(verdict: &JobVerdict, receipts: usize) -> Result<(), UserError
 
 /// Completes a verdict's `terms` with its job's version and sharing settings. Fails for a fork, or if the
 /// verdict has a lesson but the job may not add lessons.
-async fn teaching_terms(
+async fn complete_verdict_context(
     store: &dyn Store,
     job_id: JobId,
     has_lesson: bool,
@@ -184,12 +184,14 @@ async fn teaching_terms(
         .and_then(|row| row.provenance)
         .unwrap_or_default();
     if provenance.fork.is_some() {
-        return Err(rejected("a fork teaches nothing: judge the task of its parent"));
+        return Err(verdict_error(
+            "a fork teaches nothing: judge the task of its parent",
+        ));
     }
     let spec = store.spec(job_id).await?;
     let spec = spec.as_deref();
     if has_lesson && spec.is_some_and(|spec| !spec.may_teach()) {
-        return Err(rejected(
+        return Err(verdict_error(
             "its conversation lacks the setting `learns`: give the verdict without a comment or answer",
         ));
     }
@@ -227,6 +229,6 @@ async fn journaled_receipts(
     }
 }
 
-fn rejected(message: &str) -> UserError {
+fn verdict_error(message: &str) -> UserError {
     UserError::new(&codes::VERDICT_REFUSED, message)
 }

@@ -13,7 +13,7 @@ use anthill_contracts::ports::tool::{BundleTool, EffectClass, ToolRun};
 use serde_json::json;
 
 /// Snapshots the input of a job with a workspace. Returns the spec to journal and the blobs that it refers to.
-pub(super) async fn copy(
+pub(super) async fn snapshot_input(
     mut spec: Arc<JobSpec>,
     sources: &SourcesRef,
 ) -> Result<(Arc<JobSpec>, Vec<Blob>), UserError> {

@@ -24,7 +24,7 @@ use serde_json::Value;
 use super::{Chooser, TYPICAL_CALL_TOKENS, pick_candidate};
 
 /// Returns the kind of input that `node` passes to its role.
-fn input_of(plan: &Plan, node: &PlanNode) -> RoleInput {
+fn role_input(plan: &Plan, node: &PlanNode) -> RoleInput {
     let is_given = |maker: &PlanNode| {
         node.receives_output_of(maker) && node.when.as_ref().is_none_or(|when| when.of != maker.id)
     };
@@ -69,7 +69,7 @@ impl Chooser<'_> {
         bundle: &mut Bundle,
     ) -> Result<(String, SubmissionChoice), UserError> {
         let needs = node.needs.as_deref().cloned().unwrap_or_default();
-        let input = input_of(plan, node);
+        let input = role_input(plan, node);
         let cards = self.cards(bundle, input);
         let list = shortlist(&cards, &needs, |card| {
             self.rejection_reason(card, node, input, &needs)

@@ -21,7 +21,7 @@ const WIDTH: &str = "width";
 const DEBATE: &str = "debate";
 
 /// Returns the plan for an option, if the bundle has one or one can be derived.
-fn plan_of(option: &str, bundle: &Bundle) -> Option<Plan> {
+fn option_plan(option: &str, bundle: &Bundle) -> Option<Plan> {
     let named = |name: &str| bundle.plans.get(name).cloned();
     let single = || named(SINGLE).or_else(|| named(&bundle.usual_plan.one));
     named(option).or_else(|| match option {
@@ -79,7 +79,7 @@ impl Chooser<'_> {
         let mut options = Vec::new();
         let mut problem = None;
         for name in order {
-            let Some(mut plan) = plan_of(name, &job.bundle) else {
+            let Some(mut plan) = option_plan(name, &job.bundle) else {
                 continue;
             };
             // Enable checks in every option. The attempts of a `width` node always run them, so a plan that

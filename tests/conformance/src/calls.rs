@@ -10,7 +10,7 @@ use anthill_contracts::job::call::{
 };
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::spec::JobSpec;
-use anthill_contracts::job::state::UNDOING;
+use anthill_contracts::job::state::UNDO_NODE;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::calls::{CallCursor, CallFilter, CallRow, OpenCallCounts};
 use anthill_contracts::ports::clock::Timestamp;
@@ -122,7 +122,7 @@ pub async fn the_ledger_changes_after_the_end_of_its_job(subject: Subject) {
     assert_eq!(store.open_calls().await, Ok(BTreeMap::new()));
 
     lead = Lead::take(store, job_id).await;
-    let undoing = TaskId::derive(job_id, UNDOING, Some(0));
+    let undoing = TaskId::derive(job_id, UNDO_NODE, Some(0));
     lead.append(start_compensation(lead.epoch, undoing), Vec::new())
         .await;
     assert_eq!(job().await.status, JobStatus::Running);
@@ -150,7 +150,7 @@ pub async fn the_ledger_changes_after_the_end_of_its_job(subject: Subject) {
     let last = store.tasks(job_id).await.expect("a read").pop().expect("a task");
     assert_eq!(
         (last.node.as_str(), last.role.as_deref()),
-        (UNDOING, Some("tool:cancel"))
+        (UNDO_NODE, Some("tool:cancel"))
     );
     assert_eq!(store.verify(None).await.expect("an audit").flaws, []);
 

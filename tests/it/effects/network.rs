@@ -28,7 +28,7 @@ fn fetcher(listed: &str, unlisted: &str) -> Option<Workplace> {
     let unshared = std::process::Command::new("unshare")
         .args(["-Urn", "true"])
         .output();
-    if !anthill_programs::ProgramHost::has("curl", Some(&path))
+    if !anthill_programs::ProgramHost::program_exists("curl", Some(&path))
         || !unshared.is_ok_and(|run| run.status.success())
     {
         missing("`curl`, `unshare` and user namespaces");

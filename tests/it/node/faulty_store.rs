@@ -12,8 +12,9 @@ use anthill_contracts::job::plan::Plan;
 use anthill_contracts::ports::calls::{CallFilter, CallRow, OpenCallCounts};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::{
-    Append, ArtifactRow, AuditReport, BlobStore, Close, Costs, Durable, JobFilter, JobRow, JournalSnapshot,
-    JournalStore, Lease, Memo, OpenJobs, ReadModels, ReclaimedStorage, StepRow, Store, StoreError, TaskRow,
+    Append, ArtifactRow, AuditReport, BlobStore, Close, DurabilityFuture, JobFilter, JobRow, JournalSnapshot,
+    JournalStore, Lease, Memo, ModelCosts, OpenJobs, ReadModels, ReclaimedStorage, StepRow, Store,
+    StoreError, TaskRow,
 };
 use futures::future::BoxFuture;
 
@@ -84,7 +85,7 @@ impl JournalStore for Fickle {
         self.store.take_lease(job_id, holder)
     }
 
-    fn enqueue(&self, append: Append) -> Answer<'_, Durable> {
+    fn enqueue(&self, append: Append) -> Answer<'_, DurabilityFuture> {
         Box::pin(async move {
             match self.refuses(append.seq) {
                 Some(error) => Err(error),
@@ -165,7 +166,7 @@ impl ReadModels for Fickle {
         self.store.artifacts_at(job_id, positions)
     }
 
-    fn spent(&self, since: Timestamp) -> Answer<'_, BTreeMap<TenantId, Costs>> {
+    fn spent(&self, since: Timestamp) -> Answer<'_, BTreeMap<TenantId, ModelCosts>> {
         self.store.spent(since)
     }
 

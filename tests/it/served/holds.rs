@@ -147,7 +147,7 @@ fn kill_terminates_a_running_program() {
 /// An operator who stops everything cannot wait, and must not see it go on.
 #[test]
 fn kill_is_acknowledged_immediately_and_blocks_new_calls() {
-    anthill::open_files::prepare().expect("this process may open some files");
+    anthill::open_files::raise_limit().expect("this process may open some files");
     let answers = Arc::new(Mutex::new(()));
     let of_server = Arc::clone(&answers);
     // But for the first call, behind which the others come, none is answered before the test is over.

@@ -234,7 +234,7 @@ fn spent_today(served: &Served, tenant: &str) -> Value {
 
 #[test]
 fn thousand_tasks_survive_kills_without_double_charges() {
-    anthill::open_files::prepare().expect("this process may open some files");
+    anthill::open_files::raise_limit().expect("this process may open some files");
     let desk = Arc::new(Desk::default());
     let of_server = Arc::clone(&desk);
     let model = ModelServer::start(move |call| of_server.answer(call));

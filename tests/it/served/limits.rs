@@ -62,7 +62,7 @@ async fn send_slowly(address: String, delay: Duration) {
 
 /// As many clients as this process may have connections for.
 fn slow_clients() -> usize {
-    anthill::open_files::prepare().expect("this process may open some files");
+    anthill::open_files::raise_limit().expect("this process may open some files");
     let limit = getrlimit(Resource::Nofile).current;
     let half = limit.and_then(|limit| usize::try_from(limit / 2).ok());
     let clients = half.map_or(SLOW_CLIENTS, |half| SLOW_CLIENTS.min(half));

@@ -6,7 +6,7 @@
 
 use anthill_actors::shapes::advisor::{AdvisorOption, advise};
 use anthill_contracts::id::{JobId, ScopePath};
-use anthill_contracts::job::choice::{ChoiceSubject, SubmissionChoice, signal_of};
+use anthill_contracts::job::choice::{ChoiceSubject, SubmissionChoice, option_signal_id};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::knowledge::recall::{RunReport, RunTokenUsage};
 use anthill_contracts::knowledge::signal::{EvidenceClass, FactOrigin, ScoredOutcome, Visibility};
@@ -110,7 +110,7 @@ fn world(seed: u64) -> [Kind; 4] {
         let records = base.track_records(
             FactOrigin::tenant_number(&spec.tenant),
             &scope,
-            &order.map(|shape| signal_of(SHAPES[shape])),
+            &order.map(|shape| option_signal_id(SHAPES[shape])),
             now,
         );
         let candidates = order.iter().zip(records).map(|(shape, record)| AdvisorOption {

@@ -638,7 +638,7 @@ impl<'a> Run<'a> {
             trusted: |_| true,
         };
         for scope in &self.scopes {
-            let regimes = ScopeRegimes::of(&first.replica, *scope, now, &self.params, &electorate);
+            let regimes = ScopeRegimes::compute(&first.replica, *scope, now, &self.params, &electorate);
             self.trace.bumps += self
                 .strategies
                 .iter()

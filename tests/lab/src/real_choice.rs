@@ -235,7 +235,7 @@ impl<'a> Fleet<'a> {
             seed,
             params,
             nodes,
-            scopes: paths.iter().map(ScopeId::of).collect(),
+            scopes: paths.iter().map(ScopeId::from_path).collect(),
             strategies: (0..strategies)
                 .map(|place| SignalId::of_parts(&[b"codec", &place.to_le_bytes()]))
                 .collect(),

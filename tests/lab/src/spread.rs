@@ -46,7 +46,7 @@ const fn quiet(loss: f64) -> Faults {
 fn key(signal: usize, scope: usize) -> CellKey {
     CellKey {
         signal: SignalId::of_parts(&[&signal.to_le_bytes()]),
-        scope: ScopeId::of(&format!("kind-{scope}").parse().expect("a path")),
+        scope: ScopeId::from_path(&format!("kind-{scope}").parse().expect("a path")),
         bundle: BundleClass::default(),
     }
 }

@@ -187,7 +187,7 @@ impl World {
                 world.at_gate(node, Box::new(move |world| world.send_request(node, run)));
             }),
             Err(ReserveError::Wait) => {
-                if self.nodes[node].chunk.is_urgent() {
+                if self.nodes[node].chunk.needs_sync_now() {
                     self.exchange(node);
                 }
                 let again = move |world: &mut Self| world.ask(node, run);

@@ -124,7 +124,7 @@ impl World {
 
     fn poll(&mut self, node: usize) {
         let sent = self.lease_clock(node);
-        let poll = self.nodes[node].lease.poll(sent, 0);
+        let poll = self.nodes[node].lease.next_poll(sent, 0);
         let polling = move |world: &mut Self| {
             if poll.renewal.is_some() {
                 world.nodes[node].renewed_at = world.now;

@@ -185,7 +185,7 @@ impl World {
         ensure(missing.is_none(), "I2 durable ack", || {
             format!("{event:?} names a missing blob")
         })?;
-        let mut holders = job.ledger.outstanding().map(|(task_id, ..)| task_id);
+        let mut holders = job.ledger.open_reservations().map(|(task_id, ..)| task_id);
         let holder = match event {
             JobEvent::TaskParked { task_id } => holders.find(|holder| holder == task_id),
             JobEvent::JobPaused {

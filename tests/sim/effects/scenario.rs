@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use anthill_bundle::roles::Roles;
 use anthill_contracts::job::budget::Millis;
-use anthill_contracts::job::bundle::{Bundle, RoleRunner, RoleSpec, TEXT, role_of_tool};
+use anthill_contracts::job::bundle::{Bundle, RoleRunner, RoleSpec, TEXT, tool_role_name};
 use anthill_contracts::job::plan::{NodeKind, OnFailure, Plan, PlanNode};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::program::Program;
@@ -96,7 +96,7 @@ fn draw_plan(dice: &mut Dice) -> Plan {
         let mut node = PlanNode::new(format!("n{index}"), kind);
         if kind == NodeKind::Tool {
             let tool = dice.pick(&WRITES);
-            node.role = Some(role_of_tool(tool));
+            node.role = Some(tool_role_name(tool));
             node.tool = Some(tool.to_owned());
         } else {
             node.role = Some(dice.pick(&["model", "program"]).to_owned());
@@ -135,7 +135,7 @@ pub(super) fn roles() -> &'static Arc<Roles> {
         let tools = BTreeMap::from(tools.map(|(name, tool)| (name.to_owned(), Arc::new(tool))));
         let callers = tools
             .keys()
-            .map(|name| (role_of_tool(name), RoleRunner::Tool(name.clone())));
+            .map(|name| (tool_role_name(name), RoleRunner::Tool(name.clone())));
         let agents = [
             ("model".to_owned(), RoleRunner::Model),
             ("program".to_owned(), RoleRunner::Program(program())),

@@ -113,7 +113,7 @@ impl Fleet {
             let node = self.nodes[place].number;
             let key = CellKey {
                 signal,
-                scope: ScopeId::of(&scope()),
+                scope: ScopeId::from_path(&scope()),
                 bundle: BundleClass::default(),
             };
             let held = replica.cell(&key, FactOrigin { tenant, node });
@@ -142,7 +142,7 @@ impl Fleet {
             if !is_meant || by.is_none_or(|by| self.climate.is_liar(by)) {
                 continue;
             }
-            let is_gone = replica.signal(*signal).is_none() && replica.keys_of(*signal).is_empty();
+            let is_gone = replica.signal(*signal).is_none() && replica.keys_for_signal(*signal).is_empty();
             ensure(
                 is_gone && replica.is_signal_revoked(*signal),
                 "F3 erasure",

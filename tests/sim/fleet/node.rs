@@ -192,7 +192,9 @@ impl Process {
             named: Mutex::default(),
         };
         let certificate = certificate(number, &numbers_of(&node.tenants));
-        authority.learn(&certificate).expect("it has signed all of them");
+        authority
+            .learn_certificate(&certificate)
+            .expect("it has signed all of them");
         let membership = MembershipArguments {
             me: FleetMember {
                 card,
@@ -429,7 +431,7 @@ impl Signatures for Authority {
 }
 
 impl CertificateStore for Authority {
-    fn learn(&self, certificate: &[u8]) -> Result<CertificateInfo, String> {
+    fn learn_certificate(&self, certificate: &[u8]) -> Result<CertificateInfo, String> {
         let (number, tenants) = certificate
             .split_first_chunk::<8>()
             .ok_or("a foreign certificate")?;

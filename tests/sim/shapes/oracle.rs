@@ -189,7 +189,7 @@ impl Oracle {
                 format!(
                     "{:?}",
                     job.ledger
-                        .outstanding()
+                        .open_reservations()
                         .map(|(task_id, _, held)| (held, job.node_of(task_id)))
                         .collect::<Vec<_>>()
                 )

@@ -151,7 +151,7 @@ impl TestNode {
     /// Returns the number of runs that the facts count in the scope of [`ask`].
     async fn runs(&self) -> u32 {
         let facts = self.facts().await;
-        let scope = anthill_signals::facts::fact::ScopeId::of(&ask(0).scope);
+        let scope = anthill_signals::facts::fact::ScopeId::from_path(&ask(0).scope);
         let runs = facts.iter().map(|fact| match fact {
             Fact::ScopeCell { scope: of, cell, .. } if *of == scope => (cell.slow.n + (1 << 15)) >> 16,
             _ => 0,

@@ -8,7 +8,7 @@ use anthill_contracts::knowledge::signal::{Polarity, SelectionReason, SignalBody
 use anthill_contracts::ports::clock::SystemClock;
 use anthill_contracts::ports::knowledge::{Knowledge, KnowledgeStore as _};
 use anthill_kit::recorded::Recorded;
-use anthill_signals::base::Builtin;
+use anthill_signals::base::BuiltinSignal;
 use anthill_store::MemoryKnowledge;
 use futures::future::BoxFuture;
 
@@ -64,8 +64,8 @@ impl Embedder for Scripted {
     }
 }
 
-fn says(text: &str) -> Builtin {
-    Builtin {
+fn says(text: &str) -> BuiltinSignal {
+    BuiltinSignal {
         scope: "read".parse().expect("a scope"),
         polarity: Polarity::Do,
         body: SignalBody::Text {
@@ -87,7 +87,7 @@ async fn start(embedder: Option<Arc<Scripted>>) -> KnowledgeHandle {
 
 /// A knowledge that begins with what an earlier one has left in the store.
 async fn start_over(store: Arc<MemoryKnowledge>, embedder: Option<Arc<Scripted>>) -> KnowledgeHandle {
-    let mut builtins: Vec<Builtin> = (0..OTHERS).map(|number| says(&other(number))).collect();
+    let mut builtins: Vec<BuiltinSignal> = (0..OTHERS).map(|number| says(&other(number))).collect();
     builtins.push(says(ADVICE));
     let arguments = KnowledgeArguments {
         builtins: builtins.into(),

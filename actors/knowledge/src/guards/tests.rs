@@ -20,7 +20,7 @@ fn pending_outages_are_limited() {
                 tool: (tenant(), Digest::of(&number.to_le_bytes())),
                 name: "rates".to_owned(),
             };
-            watch.end(&ToolOutput::unknown("it was lost"));
+            watch.finish(&ToolOutput::unknown("it was lost"));
         }
     }
     assert_eq!(desk.take_outages().len(), OUTAGES_MAX);
@@ -50,7 +50,7 @@ fn persisted_breakers_are_limited() {
         ((tenant(), signal), Breaker::default())
     };
     let desk = desk();
-    desk.restore((0..=BREAKERS_MAX).map(kept));
+    desk.restore_breakers((0..=BREAKERS_MAX).map(kept));
     let is_there = |number: usize| {
         let ((tenant, signal), _) = kept(number);
         desk.breaker(tenant, signal).is_some()
@@ -61,6 +61,6 @@ fn persisted_breakers_are_limited() {
         "all of them are kept already"
     );
     let (one_more, breaker) = kept(BREAKERS_MAX);
-    desk.restore([(one_more, breaker)]);
+    desk.restore_breakers([(one_more, breaker)]);
     assert_eq!(desk.take_changed_breakers(), [(one_more, None)], "its row goes");
 }

@@ -60,7 +60,8 @@ impl Node {
 
     /// Hears of another one as its links would tell it.
     fn hear_of(&self, other: &Self) {
-        self.handle.connected(other.handle.card().borrow().clone());
+        self.handle
+            .connected(other.handle.subscribe_card().borrow().clone());
     }
 
     /// Whether it keeps the same signals as another one within this time.
@@ -80,7 +81,7 @@ async fn node_promptly_receives_facts_for_its_tenants() {
     let one = Node::start(&nodes, 1).await;
     let other = Node::start(&nodes, 2).await;
     one.learn(0..5).await;
-    let mut cards = one.handle.card();
+    let mut cards = one.handle.subscribe_card();
     let works = cards.wait_for(|card| !card.tenants.is_empty()).await;
     assert_eq!(works.expect("the handle lives").node, 1);
     one.hear_of(&other);
@@ -93,7 +94,7 @@ async fn node_promptly_receives_facts_for_its_tenants() {
     assert!(other.follows(&one, 2 * second).await);
     one.learn(5..6).await;
     assert!(other.follows(&one, second / 20).await, "it is pushed");
-    assert_eq!(other.handle.lags(), BTreeMap::from([(1, 0)]));
+    assert_eq!(other.handle.peer_lags(), BTreeMap::from([(1, 0)]));
 
     kill(other.cell.clone()).await;
     one.learn(6..8).await;
@@ -110,7 +111,7 @@ async fn a_running_node_can_join_a_fleet() {
     one.learn(0..5).await;
     late.handle.start_replication(exchange_with(&nodes, 2));
     late.handle.add_tenants(&[TenantId::default()]);
-    let mut cards = late.handle.card();
+    let mut cards = late.handle.subscribe_card();
     let begun = cards.wait_for(|card| card.node == 2).await.is_ok();
     assert!(begun, "it has a number");
     one.hear_of(&late);

@@ -6,7 +6,7 @@ use std::io::Read as _;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::JobId;
 use anthill_contracts::knowledge::recall::SnapshotRef;
-use anthill_signals::facts::codec::read_snapshot;
+use anthill_signals::facts::codec::decode_snapshot;
 use anthill_signals::facts::fact::Fact;
 use serde::de::IgnoredAny;
 use serde_bytes::ByteBuf;
@@ -32,7 +32,7 @@ type EncodedCopy = (
 type DecodedCopy = (SnapshotRef, Vec<JobId>, Result<Vec<Fact>, String>);
 
 /// Decodes the copies that jobs still read, oldest first.
-pub(super) fn open(
+pub(super) fn decode_copies(
     readers: &BTreeMap<JobId, CopyReader>,
     copies: &BTreeMap<Digest, Vec<u8>>,
 ) -> Vec<DecodedCopy> {
@@ -55,5 +55,5 @@ fn decode_facts(compressed: &[u8]) -> Result<Vec<Fact>, Box<dyn std::error::Erro
         .take(COPY_BYTES_MAX)
         .read_to_end(&mut plain)?;
     let (.., facts, _): EncodedCopy = rmp_serde::from_slice(&plain)?;
-    Ok(read_snapshot(&facts)?)
+    Ok(decode_snapshot(&facts)?)
 }

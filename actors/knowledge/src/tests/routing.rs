@@ -95,7 +95,7 @@ async fn one_receipt_holds_both_model_and_signals() {
         );
         assert_eq!(receipt.weighed.len(), 2);
         let exposure = &receipt.exposures[0];
-        assert_eq!(route::model_of(&exposure.body).as_ref(), Some(chosen));
+        assert_eq!(route::chosen_model(&exposure.body).as_ref(), Some(chosen));
         assert!(exposure.kept && exposure.tokens == 0);
         for other in &receipt.exposures[1..] {
             let SignalBody::Action { schema, .. } = &other.body else {

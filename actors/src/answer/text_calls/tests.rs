@@ -63,7 +63,7 @@ fn calls_in_the_formats_of_local_models_are_found() {
         "stock(\n  part=\"bolt\"\n)",
     ] {
         assert_eq!(
-            find(&text.replace("$call", CALL), &tools()),
+            find_called_tool(&text.replace("$call", CALL), &tools()),
             Some("stock"),
             "{text}"
         );
@@ -101,7 +101,11 @@ fn answers_that_discuss_a_call_stay_answers() {
         "The fix:\n```python\nstock(part)\n```",
         "Größe: 7 × stock",
     ] {
-        assert_eq!(find(&text.replace("$call", CALL), &tools()), None, "{text}");
+        assert_eq!(
+            find_called_tool(&text.replace("$call", CALL), &tools()),
+            None,
+            "{text}"
+        );
     }
 }
 
@@ -109,11 +113,11 @@ fn answers_that_discuss_a_call_stay_answers() {
 fn call_shaped_contract_accepts_a_call_as_answer() {
     let contract = |schema: Value| Contract::new("answer", schema.into()).expect("it is a schema");
     let of_calls = contract(json!({ "type": "object", "properties": { "name": {}, "arguments": {} } }));
-    assert_eq!(violation(CALL, &tools(), Some(&of_calls)), None);
-    let found = violation(CALL, &tools(), Some(&contract(json!({ "type": "object" }))));
+    assert_eq!(text_call_violation(CALL, &tools(), Some(&of_calls)), None);
+    let found = text_call_violation(CALL, &tools(), Some(&contract(json!({ "type": "object" }))));
     let failure = found
         .as_ref()
-        .and_then(failure)
+        .and_then(violation_to_failure)
         .expect("an open object is no such role");
     assert!(failure.detail.contains("`stock` as text"), "{}", failure.detail);
 }
@@ -122,8 +126,8 @@ fn call_shaped_contract_accepts_a_call_as_answer() {
 fn a_call_among_prose_does_not_become_a_json_output() {
     let open = Contract::new("answer", json!({ "type": "object" }).into()).expect("it is a schema");
     let text = format!("Here is the call: {CALL}. Please wait.");
-    assert!(violation(&text, &tools(), Some(&open)).is_some());
-    assert_eq!(violation(&text, &tools(), None), None);
+    assert!(text_call_violation(&text, &tools(), Some(&open)).is_some());
+    assert_eq!(text_call_violation(&text, &tools(), None), None);
 }
 
 #[test]
@@ -131,7 +135,7 @@ fn answer_may_match_arguments_but_not_follow_a_call() {
     let schema = json!({ "type": "object", "properties": { "part": {} }, "required": ["part"] });
     let contract = Contract::new("answer", schema.into()).expect("it is a schema");
     let is_rejected = |start: &str| {
-        violation(
+        text_call_violation(
             &format!("{start}\n{{\"part\": \"nut\"}}"),
             &tools(),
             Some(&contract),
@@ -146,10 +150,10 @@ fn answer_may_match_arguments_but_not_follow_a_call() {
 fn bare_arguments_are_a_call_if_announced_or_delegating() {
     let tools = crate::lead_tools::specs();
     let entry = r#"{"name": "findings", "text": "7"}"#;
-    assert_eq!(find(entry, &tools), None);
-    assert!(find(&format!("Let's note that.\n\n{entry}"), &tools).is_some());
+    assert_eq!(find_called_tool(entry, &tools), None);
+    assert!(find_called_tool(&format!("Let's note that.\n\n{entry}"), &tools).is_some());
     assert_eq!(
-        find(r#"{"role": "market", "task": "Look."}"#, &tools),
+        find_called_tool(r#"{"role": "market", "task": "Look."}"#, &tools),
         Some(DELEGATE)
     );
 }

@@ -47,7 +47,7 @@ fn versions_form_a_chain() {
         assert_eq!(board.record(version), Ok(true));
     }
     assert_eq!(board.history(first.artifact_id), [first, second]);
-    assert_eq!(board.check(), Ok(()));
+    assert_eq!(board.check_invariants(), Ok(()));
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn owners_next_post_replaces_an_unrecorded_one() {
             current: 2
         })
     );
-    assert_eq!(board.check(), Ok(()));
+    assert_eq!(board.check_invariants(), Ok(()));
 }
 
 #[test]

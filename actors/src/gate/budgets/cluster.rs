@@ -15,7 +15,7 @@ use anthill_contracts::ports::cluster::{Coordinator, Poll};
 use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::model::WorstCase;
 use anthill_contracts::ports::operations::PeriodLimits;
-use anthill_contracts::ports::store::{Costs, Store, StoreError};
+use anthill_contracts::ports::store::{ModelCosts, Store, StoreError};
 use anthill_scheduling::periods::{Period, Shortage};
 use anthill_scheduling::shared_budget::{BudgetChunk, JournalTotals, ReserveError, SharedAccount};
 use futures::{StreamExt as _, stream};
@@ -102,7 +102,7 @@ impl Chunks {
     pub(super) fn set_budgets(&self, budgets: Budgets) {
         let mut state = lock(&self.state);
         for (whose, chunk) in &mut state.chunks {
-            chunk.set_budget(budget_of(&budgets, whose.as_ref()));
+            chunk.set_budget(limits_for(&budgets, whose.as_ref()));
         }
         state.budgets = budgets;
         drop(state);
@@ -140,9 +140,9 @@ impl Chunks {
         let mut ticks = time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let is_settled = lock(&self.state).chunks.values().all(BudgetChunk::is_settled);
+            let is_settled = lock(&self.state).chunks.values().all(BudgetChunk::is_synced);
             let due = tokio::select! {
-                () = self.changed.notified() => self.due_accounts(|chunk| chunk.is_urgent()),
+                () = self.changed.notified() => self.due_accounts(|chunk| chunk.needs_sync_now()),
                 _ = ticks.tick(), if !is_settled => self.due_accounts(BudgetChunk::tick),
             };
             if is_settled {
@@ -171,7 +171,7 @@ impl Chunks {
         loop {
             let freed = self.freed.notified();
             let (reserved, is_urgent) = self.with_chunk(whose.cloned(), |chunk, now| {
-                (chunk.reserve(worst, now), chunk.is_urgent())
+                (chunk.reserve(worst, now), chunk.needs_sync_now())
             });
             match reserved {
                 Ok(most) => return Ok(most),
@@ -193,11 +193,11 @@ impl Chunks {
         let mut state = lock(&self.state);
         let ChunkTable { budgets, chunks } = &mut *state;
         let chunk = chunks.entry(whose).or_insert_with_key(|whose| {
-            BudgetChunk::new(self.store.node_id, budget_of(budgets, whose.as_ref()))
+            BudgetChunk::new(self.store.node_id, limits_for(budgets, whose.as_ref()))
         });
-        let was_settled = chunk.is_settled();
+        let was_settled = chunk.is_synced();
         let outcome = change(chunk, self.clock.now());
-        if was_settled && !chunk.is_settled() {
+        if was_settled && !chunk.is_synced() {
             self.changed.notify_one();
         }
         outcome
@@ -215,7 +215,7 @@ impl Chunks {
         let name = whose.as_ref().map_or(COMBINED_ROW, TenantId::as_str);
         let mut count: Option<JournalTotals> = None;
         for _ in 0..TRIES_MAX {
-            let (version, account) = self.read(name).await?;
+            let (version, account) = self.read_account(name).await?;
             let now = self.clock.now();
             let mut journals = None;
             if self.with_chunk(whose.clone(), |chunk, _| chunk.needs_journals(&account, now)) {
@@ -250,7 +250,7 @@ impl Chunks {
     }
 
     /// Reads an account row and returns its version and contents, with the chunks of departed nodes settled.
-    async fn read(&self, name: &str) -> Result<(u64, SharedAccount), StoreError> {
+    async fn read_account(&self, name: &str) -> Result<(u64, SharedAccount), StoreError> {
         let Some(row) = self
             .store
             .control
@@ -301,7 +301,7 @@ impl Chunks {
                     .spent(since)
                     .await?
                     .into_values()
-                    .fold(Costs::default(), Costs::plus),
+                    .fold(ModelCosts::default(), ModelCosts::plus),
             };
             *sum = costs.known.plus(costs.unknown);
         }
@@ -309,7 +309,7 @@ impl Chunks {
     }
 }
 
-fn budget_of(budgets: &Budgets, whose: Option<&TenantId>) -> PeriodLimits {
+fn limits_for(budgets: &Budgets, whose: Option<&TenantId>) -> PeriodLimits {
     whose.map_or(budgets.all, |tenant| {
         budgets.tenants.get(tenant).copied().unwrap_or_default()
     })

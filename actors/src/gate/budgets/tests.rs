@@ -338,7 +338,7 @@ async fn nodes_share_a_budget_and_reclaim_abandoned_chunks() {
             .join(node_id, NodeCard::default())
             .expect("it joins");
         let accounts = bed.accounts(10);
-        accounts.share(SharedStore {
+        accounts.share_with_cluster(SharedStore {
             node_id,
             control: Arc::clone(&control) as _,
             coordinator: Arc::clone(&coordinator) as _,

@@ -13,7 +13,7 @@ use super::*;
 #[test]
 fn fill_level_and_surplus_follow_the_usage() {
     let check = |taken: u64, fill: QuotaLevel, too_much: u64| {
-        let decided = (QuotaLevel::of(taken, 100), surplus(taken, 100));
+        let decided = (QuotaLevel::from_usage(taken, 100), surplus(taken, 100));
         assert_eq!(decided, (fill, too_much), "{taken} of 100 bytes");
     };
     check(0, QuotaLevel::Free, 0);
@@ -27,7 +27,7 @@ fn fill_level_and_surplus_follow_the_usage() {
 #[test]
 fn usage_cache_lifetime_depends_on_jobs_and_headroom() {
     let seconds = |jobs: u64, room_mib: u64| {
-        let usage = Usage {
+        let usage = UsageReading {
             at: Duration::ZERO,
             bytes: 1 << 30,
             jobs,

@@ -7,18 +7,18 @@ use anthill_contracts::job::plan::PlanNode;
 use anthill_contracts::ports::tool::ToolSpec;
 use serde_json::Value;
 
-use super::quoted;
+use super::quote_name;
 
 /// Returns the problems with a call's arguments, each as a phrase for the caller to embed in a sentence.
 pub(super) fn violations(node: &PlanNode, tool: &ToolSpec) -> Vec<String> {
     let is_taken = |name: &str| node.take.contains_key(name);
     let is_there = |name: &str| is_taken(name) || node.given.contains_key(name);
     let twice = node.given.keys().filter(|name| is_taken(name));
-    let twice = twice.map(|name| format!("with {} in both `given` and `take`", quoted(name)));
+    let twice = twice.map(|name| format!("with {} in both `given` and `take`", quote_name(name)));
     let missing = tool.required().filter(|name| !is_there(name));
-    let missing = missing.map(|name| format!("without {}, which it requires", quoted(name)));
+    let missing = missing.map(|name| format!("without {}, which it requires", quote_name(name)));
     let unknown = node.take.keys().filter(|name| !accepts_argument(tool, name));
-    let unknown = unknown.map(|name| format!("with {}, which it does not accept", quoted(name)));
+    let unknown = unknown.map(|name| format!("with {}, which it does not accept", quote_name(name)));
     twice
         .chain(missing)
         .chain(unknown)

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::job::plan::{NodeKind, PlanNode, REPLY_BYTES_MAX};
 
-use super::quoted;
+use super::quote_name;
 
 /// Maximum number of choices for a question.
 pub(super) const CHOICES_MAX: usize = 16;
@@ -41,7 +41,7 @@ pub(super) fn violations(node: &PlanNode) -> Vec<String> {
         .as_ref()
         .filter(|otherwise| !is_possible(otherwise));
     let impossible = impossible.map(|otherwise| {
-        let otherwise = quoted(otherwise);
+        let otherwise = quote_name(otherwise);
         format!("has {otherwise} as `otherwise`, which is not a valid answer")
     });
     let own = [silent, wait, endless, impossible].into_iter().flatten();
@@ -62,7 +62,7 @@ fn choice_violations(choices: &[String]) -> impl Iterator<Item = String> {
     });
     let mut numbered = choices.iter().enumerate();
     let twice = numbered.find(|(place, choice)| choices[..*place].contains(choice));
-    let twice = twice.map(|(_, choice)| format!("offers {} twice", quoted(choice)));
+    let twice = twice.map(|(_, choice)| format!("offers {} twice", quote_name(choice)));
     [many, odd, twice].into_iter().flatten()
 }
 

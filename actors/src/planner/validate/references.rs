@@ -7,7 +7,7 @@ use anthill_contracts::job::plan::{
 };
 use serde_json::Value;
 
-use super::{PlanValidator, calls, quoted};
+use super::{PlanValidator, calls, quote_name};
 
 /// Maximum length of a literal item.
 pub(super) const ITEM_BYTES_MAX: usize = 1024;
@@ -15,7 +15,7 @@ pub(super) const ITEM_BYTES_MAX: usize = 1024;
 impl<'a> PlanValidator<'a> {
     /// Checks the list that a `map` fans out over or that a `list` produces.
     pub(super) fn check_list(&mut self, node: &PlanNode) {
-        let id = quoted(&node.id);
+        let id = quote_name(&node.id);
         if !matches!(node.kind, NodeKind::Map | NodeKind::List) {
             if node.over.is_some() || !node.items.is_empty() || node.at.is_some() {
                 self.report(format!(
@@ -41,8 +41,8 @@ impl<'a> PlanValidator<'a> {
     }
 
     fn check_over(&mut self, node: &PlanNode, over: &str) {
-        let id = quoted(&node.id);
-        let list = quoted(over);
+        let id = quote_name(&node.id);
+        let list = quote_name(over);
         if !node.deps.iter().any(|dep| dep == over) {
             self.report(format!("{id} maps over {list}, which is not among its deps"));
         }
@@ -83,8 +83,8 @@ impl<'a> PlanValidator<'a> {
             return;
         }
         if let Some(flaw) = self.output_mismatch(maker, at, "array") {
-            let id = quoted(&node.id);
-            let maker = quoted(&maker.id);
+            let id = quote_name(&node.id);
+            let maker = quote_name(&maker.id);
             self.report(format!(
                 "{id} maps over a list that {maker} does not produce: {flaw}"
             ));
@@ -94,8 +94,8 @@ impl<'a> PlanValidator<'a> {
     fn check_pointer(&mut self, node: &PlanNode, at: &str) -> bool {
         let is_pointer = at.is_empty() || at.starts_with('/');
         if !is_pointer {
-            let id = quoted(&node.id);
-            let at = quoted(at);
+            let id = quote_name(&node.id);
+            let at = quote_name(at);
             self.report_with(
                 "start it with `/`, such as `/cities`",
                 format!("{id} has the invalid path {at}: expected a JSON pointer, which starts with `/`"),
@@ -107,10 +107,10 @@ impl<'a> PlanValidator<'a> {
     /// Returns why `maker`'s output cannot have a value of type `wanted` at `at`, or `None` if its contract does not
     /// rule that out.
     fn output_mismatch(&self, maker: &PlanNode, at: &str, wanted: &str) -> Option<String> {
-        let maker = self.producer_of(maker);
+        let maker = self.find_producer(maker);
         let output = match maker.kind {
             NodeKind::Ask => TEXT,
-            _ => self.role_of(maker)?.output.as_str(),
+            _ => self.node_role(maker)?.output.as_str(),
         };
         if output == TEXT {
             let is_whole = at.is_empty() && matches!(wanted, "" | "string");
@@ -128,7 +128,7 @@ impl<'a> PlanValidator<'a> {
             here = match properties.get(&key) {
                 Some(property) => property,
                 None if here.get("additionalProperties") == Some(&Value::Bool(false)) => {
-                    return Some(format!("its contract `{name}` has no {}", quoted(&key)));
+                    return Some(format!("its contract `{name}` has no {}", quote_name(&key)));
                 }
                 None => return None,
             };
@@ -137,13 +137,13 @@ impl<'a> PlanValidator<'a> {
         let is_number = |kind: &str| matches!(kind, "integer" | "number");
         let fits = wanted.is_empty() || found == wanted || (is_number(found) && is_number(wanted));
         (!fits).then(|| {
-            let place = quoted(if at.is_empty() { "/" } else { at });
+            let place = quote_name(if at.is_empty() { "/" } else { at });
             format!("{place} of its contract `{name}` is of type `{found}`")
         })
     }
 
     /// Returns the node that actually produces `node`'s output, following `check` and `subplan` nodes.
-    pub(super) fn producer_of<'b>(&self, node: &'b PlanNode) -> &'b PlanNode
+    pub(super) fn find_producer<'b>(&self, node: &'b PlanNode) -> &'b PlanNode
     where
         'a: 'b,
     {
@@ -160,12 +160,12 @@ impl<'a> PlanValidator<'a> {
             _ => None,
         };
         // The recursion terminates, because cyclic and self-containing plans were rejected earlier.
-        behind.map_or(node, |behind| self.producer_of(behind))
+        behind.map_or(node, |behind| self.find_producer(behind))
     }
 
     /// Checks the keys that only a `subplan` may have.
     pub(super) fn check_subplan(&mut self, node: &PlanNode) {
-        let id = quoted(&node.id);
+        let id = quote_name(&node.id);
         if node.kind != NodeKind::Subplan {
             if node.plan.is_some() || node.until.is_some() || node.rounds_max.is_some() {
                 self.report(format!(
@@ -212,10 +212,10 @@ impl<'a> PlanValidator<'a> {
 
     /// Checks that a map whose role reads documents maps over documents.
     fn check_reader(&mut self, node: &PlanNode) {
-        let composes = self.role_of(node).is_some_and(|role| role.compose.is_some());
+        let composes = self.node_role(node).is_some_and(|role| role.compose.is_some());
         let is_list = node.kind == NodeKind::Map && (node.over.is_some() || !node.items.is_empty());
         if composes && is_list && self.plan.source_of(node) != ListSource::Inputs {
-            let id = quoted(&node.id);
+            let id = quote_name(&node.id);
             self.report(format!(
                 "the role of {id} reads documents: set `over` to a `list` of documents"
             ));
@@ -223,7 +223,7 @@ impl<'a> PlanValidator<'a> {
     }
 
     fn check_items(&mut self, node: &PlanNode) {
-        let id = quoted(&node.id);
+        let id = quote_name(&node.id);
         if node.items.len() > ITEMS_MAX {
             self.report(format!(
                 "{id} has {} items; at most {ITEMS_MAX} are allowed",
@@ -241,8 +241,8 @@ impl<'a> PlanValidator<'a> {
     /// Checks a node's `when` condition.
     pub(super) fn check_condition(&mut self, node: &PlanNode) {
         let Some(when) = &node.when else { return };
-        let id = quoted(&node.id);
-        let of = quoted(&when.of);
+        let id = quote_name(&node.id);
+        let of = quote_name(&when.of);
         if when.comparisons() != 1 {
             self.report(format!(
                 "the condition of {id} must have exactly one of `is`, `not`, `above` and `below`"
@@ -291,7 +291,7 @@ impl<'a> PlanValidator<'a> {
 
     /// Checks a `tool` node's tool and the sources of its arguments.
     pub(super) fn check_tool(&mut self, node: &PlanNode) {
-        let id = quoted(&node.id);
+        let id = quote_name(&node.id);
         if node.kind != NodeKind::Tool {
             if node.tool.is_some() || !node.given.is_empty() || !node.take.is_empty() {
                 self.report_with(
@@ -307,7 +307,7 @@ impl<'a> PlanValidator<'a> {
         let Some(tool) = self.roles.tool(name) else {
             let known: Vec<&str> = self.roles.callable().map(|tool| tool.name.as_str()).collect();
             let hint = hint(name, &known);
-            let name = quoted(name);
+            let name = quote_name(name);
             return self.report(format!(
                 "{id} calls {name}, which neither the bundle nor anthill has{hint}"
             ));
@@ -315,17 +315,17 @@ impl<'a> PlanValidator<'a> {
         if !self.roles.callable().any(|callable| callable.name == *name) {
             return self.report_with(
                 "let an agent call it",
-                format!("{id} calls {}, which only agents can call", quoted(name)),
+                format!("{id} calls {}, which only agents can call", quote_name(name)),
             );
         }
         for flaw in calls::violations(node, tool) {
-            self.report(format!("{id} calls {} {flaw}", quoted(name)));
+            self.report(format!("{id} calls {} {flaw}", quote_name(name)));
         }
         for (argument, source) in &node.take {
             let wanted = calls::argument_type(tool, argument);
             if let Some(flaw) = self.source_mismatch(node, ArgumentSource::read(source), wanted) {
-                let argument = quoted(argument);
-                let source = quoted(source);
+                let argument = quote_name(argument);
+                let source = quote_name(source);
                 self.report_with(
                     "use `NODE#/POINTER` with one of its deps, or `params#/POINTER`",
                     format!("{id} takes {argument} from {source}: {flaw}"),
@@ -339,7 +339,7 @@ impl<'a> PlanValidator<'a> {
     fn source_mismatch(&self, node: &PlanNode, source: ArgumentSource<'_>, wanted: &str) -> Option<String> {
         let ArgumentSource { of, at } = source;
         if !at.is_empty() && !at.starts_with('/') {
-            let at = quoted(at);
+            let at = quote_name(at);
             return Some(format!(
                 "expected a JSON pointer, which starts with `/`, found {at}"
             ));
@@ -348,7 +348,7 @@ impl<'a> PlanValidator<'a> {
             return self.contract_mismatch(PARAMS, at, wanted);
         };
         if !node.deps.iter().any(|dep| dep == of) {
-            return Some(format!("{} is not among its deps", quoted(of)));
+            return Some(format!("{} is not among its deps", quote_name(of)));
         }
         // The deps check reports a missing node.
         let maker = self.nodes.get(of).copied()?;
@@ -372,7 +372,7 @@ impl<'a> PlanValidator<'a> {
     /// Whether `node`'s agent receives `dep`'s output.
     pub(super) fn receives_output(&self, node: &PlanNode, dep: &str) -> bool {
         let builds = self
-            .role_of(node)
+            .node_role(node)
             .is_some_and(|role| role.input == RoleInput::Outputs);
         builds
             && self

@@ -185,7 +185,7 @@ fn check_role(name: &str, node: &PlanNode, own: &RoleSpec, roles: &Roles) -> Res
         return Err((
             format!(
                 "names the role {}, which the bundle does not have{}",
-                super::quoted(name),
+                super::quote_name(name),
                 hint(name, &known)
             ),
             "name another role",

@@ -40,8 +40,8 @@ fn text_limits_are_exact() {
 #[test]
 fn a_long_name_is_truncated_when_quoted() {
     let whole = "x".repeat(QUOTED_CHARS_MAX);
-    assert_eq!(quoted(&whole), format!("`{whole}`"));
-    assert_eq!(quoted(&format!("{whole}x")), format!("`{whole}`"));
+    assert_eq!(quote_name(&whole), format!("`{whole}`"));
+    assert_eq!(quote_name(&format!("{whole}x")), format!("`{whole}`"));
 }
 
 #[test]

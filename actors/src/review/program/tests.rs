@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use super::*;
 
 fn told(code: i32, said: &str) -> Option<(Vec<String>, Option<u32>)> {
-    let exit = Exit {
+    let exit = ProgramExit {
         code: Some(code),
-        ..Exit::default()
+        ..ProgramExit::default()
     };
-    let verdict = verdict(&exit, said.as_bytes()).ok()?;
+    let verdict = parse_verdict(&exit, said.as_bytes()).ok()?;
     let details = verdict.violations.into_iter().map(|flaw| flaw.detail);
     Some((details.collect(), verdict.score_milli))
 }
@@ -44,16 +44,19 @@ fn a_broken_check_gives_no_verdict() {
     assert_eq!(told(2, "no title"), None);
     assert_eq!(told(127, ""), None);
     assert_eq!(told(0, r#"{"score": 7}"#), None);
-    let traceback = Exit {
+    let traceback = ProgramExit {
         code: Some(1),
         complaint: "NameError: name 'x' is not defined".to_owned(),
-        ..Exit::default()
+        ..ProgramExit::default()
     };
     assert!(
-        verdict(&traceback, b"").is_err(),
+        parse_verdict(&traceback, b"").is_err(),
         "it stopped at an error of its own"
     );
-    assert!(verdict(&Exit::default(), b"").is_err(), "a signal ended it");
+    assert!(
+        parse_verdict(&ProgramExit::default(), b"").is_err(),
+        "a signal ended it"
+    );
 }
 
 #[test]
@@ -69,9 +72,9 @@ async fn killed_check_is_retried_up_to_the_limit() {
         let starts = AtomicU32::new(0);
         let ended = retry_if_killed(|| {
             let is_killed = starts.fetch_add(1, Ordering::SeqCst) < kills;
-            let exit = Exit {
+            let exit = ProgramExit {
                 signal: is_killed.then_some(9),
-                ..Exit::default()
+                ..ProgramExit::default()
             };
             Box::pin(async move { Ok((exit, Vec::new())) })
         });
@@ -87,7 +90,7 @@ struct Says(Vec<Vec<u8>>);
 impl Process for Says {
     fn exchange(&mut self, _: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
         let line = self.0.pop();
-        let heard = line.map_or_else(|| ProcessEvent::Ended(Exit::default()), ProcessEvent::Line);
+        let heard = line.map_or_else(|| ProcessEvent::Ended(ProgramExit::default()), ProcessEvent::Line);
         Box::pin(std::future::ready(heard))
     }
 

@@ -16,6 +16,6 @@ fn an_invalid_line_is_truncated_in_the_error() {
 fn a_programs_failure_message_is_truncated() {
     let whole = "ä".repeat(DETAIL_CHARS_MAX);
     for detail in [whole.clone(), format!("{whole}ä")] {
-        assert_eq!(shortened(&detail), whole);
+        assert_eq!(truncate_detail(&detail), whole);
     }
 }

@@ -9,7 +9,7 @@ use axum::response::{IntoResponse as _, Response};
 use futures::stream::{self, StreamExt as _};
 use serde_json::{Value, json};
 
-use crate::events::{Stopping, sse_response, stopped};
+use crate::events::{Stopping, sse_response, wait_for_stop};
 
 pub(super) fn reply_id(to: u64) -> String {
     format!("reply-{to}")
@@ -17,7 +17,7 @@ pub(super) fn reply_id(to: u64) -> String {
 
 /// Returns a response that streams the reply to the message whose `seq` is `to`, built from the updates after
 /// that message.
-pub(super) fn response(
+pub(super) fn reply_response(
     updates: ConversationUpdates,
     to: u64,
     can_withdraw: bool,
@@ -30,7 +30,7 @@ pub(super) fn response(
     };
     let start = json!({ "type": "start", "messageId": reply_id(to), "messageMetadata": { "to": to, "status": "running" } });
     let rest = stream::unfold(
-        (reply, updates.take_until(stopped(stopping)).boxed()),
+        (reply, updates.take_until(wait_for_stop(stopping)).boxed()),
         |(mut reply, mut updates)| async move {
             if reply.has_ended {
                 return None;

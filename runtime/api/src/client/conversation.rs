@@ -117,7 +117,7 @@ impl ConversationWatcher {
                 self.response = Some(transport.send(request).await?);
                 continue;
             };
-            if let Ok(Some(bytes)) = transport.chunk(response).await {
+            if let Ok(Some(bytes)) = transport.next_chunk(response).await {
                 self.events
                     .push(&bytes)
                     .map_err(|error| transport.invalid_response(&error))?;

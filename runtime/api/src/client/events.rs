@@ -20,7 +20,7 @@ pub(super) struct Event {
 /// An event is longer than [`EVENT_BYTES_MAX`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("an event is longer than {EVENT_BYTES_MAX} bytes")]
-pub(super) struct TooLong;
+pub(super) struct EventTooLong;
 
 /// An incremental parser of server-sent events.
 #[derive(Debug, Default)]
@@ -34,10 +34,10 @@ pub(super) struct EventReader {
 
 impl EventReader {
     /// Parses more bytes, which may be split at any point.
-    pub(super) fn push(&mut self, bytes: &[u8]) -> Result<(), TooLong> {
+    pub(super) fn push(&mut self, bytes: &[u8]) -> Result<(), EventTooLong> {
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
             if self.line.len() + self.event.data.len() + part.len() > EVENT_BYTES_MAX {
-                return Err(TooLong);
+                return Err(EventTooLong);
             }
             self.line.extend_from_slice(part);
             if part.ends_with(b"\n") {

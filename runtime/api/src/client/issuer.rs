@@ -94,20 +94,20 @@ pub async fn sign_in_endpoints(issuer: &str) -> Result<SignInEndpoints, String> 
 
 impl SignInEndpoints {
     /// Requests tokens for a grant. A public client has no secret.
-    pub async fn tokens(
+    pub async fn request_tokens(
         &self,
         grant: &[(&str, &str)],
         client_id: &str,
         secret: Option<&str>,
     ) -> Result<OAuthTokens, String> {
         let [first, second] = self.auth_methods;
-        let mut response = send(self.request(grant, client_id, secret, first), &self.token).await;
+        let mut response = send(self.token_request(grant, client_id, secret, first), &self.token).await;
         // A provider may offer both methods, and allow each client only one.
         if let Err(problem) = &response
             && secret.is_some()
             && problem.contains("`invalid_client`")
         {
-            let retry = send(self.request(grant, client_id, secret, second), &self.token).await;
+            let retry = send(self.token_request(grant, client_id, secret, second), &self.token).await;
             response = retry.or(response);
         }
         let body = response.map_err(|problem| match secret.filter(|secret| !secret.is_empty()) {
@@ -118,7 +118,7 @@ impl SignInEndpoints {
             .map_err(|_| format!("invalid response from `{}`: expected tokens", self.token))
     }
 
-    fn request(
+    fn token_request(
         &self,
         grant: &[(&str, &str)],
         client_id: &str,
@@ -186,7 +186,7 @@ async fn fetch_keys(issuer: &str) -> Result<Vec<u8>, String> {
 
 /// Returns a client for an issuer, and its discovery document.
 async fn discover(issuer: &str) -> Result<(Client, Vec<u8>), String> {
-    let http = client(&secure_url(issuer)?)?;
+    let http = http_client(&secure_url(issuer)?)?;
     let discovery = secure_url(&format!("{}{DISCOVERY_PATH}", issuer.trim_end_matches('/')))?;
     let document = send(http.get(discovery.clone()), &discovery).await?;
     Ok((http, document))
@@ -219,7 +219,7 @@ fn parse_discovery(document: &[u8], issuer: &str) -> Result<Discovery, String> {
     Ok(discovery)
 }
 
-fn client(issuer: &Url) -> Result<Client, String> {
+fn http_client(issuer: &Url) -> Result<Client, String> {
     // The crypto provider is process-wide, so this fails harmlessly if one is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     // A redirect would bypass the check of the address.

@@ -35,9 +35,9 @@ use serde_json::json;
 use super::transport::DaemonTransport;
 use super::watch;
 use crate::actors::{ActorChoice, ActorsQuery};
-use crate::problem::UNCERTAIN;
+use crate::problem::UNCERTAIN_CODES;
 use crate::wire::{
-    ApproveBody, CallsQuery, ComparisonQuery, Denial, IDEMPOTENCY_KEY, JobsQuery, REDACTED, RowsQuery,
+    ApproveBody, CallsQuery, ComparisonQuery, Denial, IDEMPOTENCY_KEY, JobsQuery, REDACTED_HEADER, RowsQuery,
     SubmitResponse, TaskReplyBody, VerifyJournalsQuery,
 };
 
@@ -56,7 +56,7 @@ pub(super) struct JobsClient(pub(super) DaemonTransport);
 
 impl JobsClient {
     /// Fetches the rows of an append-only list, starting at `from`.
-    async fn rows<T: DeserializeOwned>(
+    async fn fetch_rows<T: DeserializeOwned>(
         &self,
         path: String,
         from: Option<u64>,
@@ -74,7 +74,7 @@ impl JobsClient {
     }
 
     /// Fetches the rows at `positions` in one of a job's lists.
-    async fn rows_at<T: DeserializeOwned>(
+    async fn fetch_rows_at<T: DeserializeOwned>(
         &self,
         job_id: JobId,
         list: &str,
@@ -83,7 +83,7 @@ impl JobsClient {
         let rows_max = positions.end.saturating_sub(positions.start);
         let rows_max = usize::try_from(rows_max).unwrap_or(usize::MAX);
         let path = format!("/v1/jobs/{job_id}/{list}");
-        self.rows(path, Some(positions.start), rows_max).await
+        self.fetch_rows(path, Some(positions.start), rows_max).await
     }
 
     /// Fetches a list, restricted to a tenant if one is given. The list is empty for a tenant that the key cannot
@@ -212,15 +212,15 @@ impl JobReads for JobsClient {
     }
 
     fn tasks_at(&self, job_id: JobId, positions: Range<u64>) -> PortFuture<'_, Vec<TaskRow>> {
-        Box::pin(self.rows_at::<TaskRow>(job_id, "tasks", positions))
+        Box::pin(self.fetch_rows_at::<TaskRow>(job_id, "tasks", positions))
     }
 
     fn steps_at(&self, job_id: JobId, positions: Range<u64>) -> PortFuture<'_, Vec<StepRow>> {
-        Box::pin(self.rows_at::<StepRow>(job_id, "steps", positions))
+        Box::pin(self.fetch_rows_at::<StepRow>(job_id, "steps", positions))
     }
 
     fn artifacts_at(&self, job_id: JobId, positions: Range<u64>) -> PortFuture<'_, Vec<ArtifactRow>> {
-        Box::pin(self.rows_at::<ArtifactRow>(job_id, "artifacts", positions))
+        Box::pin(self.fetch_rows_at::<ArtifactRow>(job_id, "artifacts", positions))
     }
 
     fn calls(&self, filter: CallFilter) -> PortFuture<'_, Vec<CallView>> {
@@ -251,7 +251,7 @@ impl JobReads for JobsClient {
     fn frames(&self, job_id: JobId, from_seq: u64, frames_max: usize) -> PortFuture<'_, Vec<Frame>> {
         Box::pin(async move {
             let path = format!("/v1/jobs/{job_id}/frames");
-            let frames: Vec<Frame> = self.rows(path, Some(from_seq), frames_max).await?;
+            let frames: Vec<Frame> = self.fetch_rows(path, Some(from_seq), frames_max).await?;
             for event in frames.iter().flat_map(|frame| &frame.events) {
                 if let JobEvent::JobSubmitted { spec } = event {
                     self.0.check_name(&spec.name)?;
@@ -265,7 +265,7 @@ impl JobReads for JobsClient {
         Box::pin(async move {
             let path = format!("/v1/jobs/{job_id}/bodies/{digest}");
             let response = self.0.send(self.0.request(Method::GET, &path)).await?;
-            let is_redacted = response.headers().contains_key(REDACTED);
+            let is_redacted = response.headers().contains_key(REDACTED_HEADER);
             let blob = Blob::new(self.0.read_bytes(response).await?);
             if is_redacted || blob.digest() == digest {
                 Ok(blob)
@@ -287,7 +287,7 @@ impl JobReads for JobsClient {
     }
 
     fn watch(&self, job_id: JobId, from_seq: u64) -> PortFuture<'_, JobUpdates> {
-        Box::pin(watch::updates(self.0.clone(), job_id, from_seq))
+        Box::pin(watch::watch_job(self.0.clone(), job_id, from_seq))
     }
 }
 
@@ -320,7 +320,7 @@ impl JobControl for JobsClient {
                     (Err(problem), Some(wait)) if problem.code == &codes::SERVER_AWAY => {
                         tokio::time::sleep(*wait).await;
                     }
-                    (Err(problem), wait) if UNCERTAIN.contains(&problem.code) => {
+                    (Err(problem), wait) if UNCERTAIN_CODES.contains(&problem.code) => {
                         // Report the first error, which may be the only one to warn that the job might exist.
                         let first = first.get_or_insert(problem);
                         tokio::time::sleep(*wait.ok_or_else(|| first.clone())?).await;

@@ -33,10 +33,10 @@ const READ_TIMEOUT: Duration = Duration::from_mins(1);
 pub(super) const RESPONSE_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
 /// The maximum number of characters of an invalid name or address that an error quotes.
-const SHOWN_CHARS: usize = 80;
+const SHOWN_CHARS_MAX: usize = 80;
 
 /// The maximum size of an error response's body.
-const PROBLEM_BYTES: usize = 64 * 1024;
+const PROBLEM_BYTES_MAX: usize = 64 * 1024;
 
 /// The fields of a problem document that the client uses. A newer daemon may send more.
 #[derive(Deserialize)]
@@ -240,7 +240,7 @@ impl DaemonTransport {
     }
 
     /// Returns the next chunk of a body, or `None` at its end.
-    pub(super) async fn chunk(&self, response: &mut Response) -> Result<Option<Bytes>, UserError> {
+    pub(super) async fn next_chunk(&self, response: &mut Response) -> Result<Option<Bytes>, UserError> {
         match tokio::time::timeout(READ_TIMEOUT, response.chunk()).await {
             Ok(chunk) => chunk.map_err(|error| self.connection_error(&error)),
             Err(_) => Err(self.unavailable_error("timed out while reading the response")),
@@ -249,7 +249,7 @@ impl DaemonTransport {
 
     async fn read_limited(&self, mut response: Response, bytes_max: usize) -> Result<Vec<u8>, UserError> {
         let mut bytes = Vec::new();
-        while let Some(more) = self.chunk(&mut response).await? {
+        while let Some(more) = self.next_chunk(&mut response).await? {
             if !fits_limit(bytes.len(), more.len(), bytes_max) {
                 return Err(self.invalid_response(&format!("the body exceeds {bytes_max} bytes")));
             }
@@ -268,7 +268,7 @@ impl DaemonTransport {
             ));
         }
         let body = self
-            .read_limited(response, PROBLEM_BYTES)
+            .read_limited(response, PROBLEM_BYTES_MAX)
             .await
             .unwrap_or_default();
         let Ok(problem) = serde_json::from_slice::<ProblemFields>(&body) else {
@@ -388,7 +388,7 @@ pub(super) const fn fits_limit(held: usize, more: usize, bytes_max: usize) -> bo
 
 /// Escapes and truncates a server's text for an error message.
 fn excerpt(text: &str) -> String {
-    text.escape_debug().take(SHOWN_CHARS).collect()
+    text.escape_debug().take(SHOWN_CHARS_MAX).collect()
 }
 
 /// Finds the TLS error in an error's chain. An `io::Error` does not return its inner error as its source, so it is

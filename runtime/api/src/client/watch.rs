@@ -31,7 +31,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 const RECONNECT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Streams a job's updates from `from_seq` until its run ends. Fails if the daemon rejects the request.
-pub(super) async fn updates(
+pub(super) async fn watch_job(
     transport: DaemonTransport,
     job_id: JobId,
     from_seq: u64,
@@ -232,7 +232,7 @@ async fn next_event(
         if let Some(event) = events.pop() {
             return Ok(Some(event));
         }
-        let Some(bytes) = exchange.chunk(response).await? else {
+        let Some(bytes) = exchange.next_chunk(response).await? else {
             return Ok(None);
         };
         let taken = events.push(&bytes);

@@ -22,7 +22,7 @@ pub(super) enum TextOrigin {
 }
 
 /// Replaces the paths in a text with names. If several private paths match, the longest wins.
-pub(super) fn redacted<'a>(text: &'a str, paths: &[PrivatePath], origin: TextOrigin) -> Cow<'a, str> {
+pub(super) fn redact_paths<'a>(text: &'a str, paths: &[PrivatePath], origin: TextOrigin) -> Cow<'a, str> {
     let list_at = text.find(INPUTS_ERROR_PREFIX).unwrap_or(text.len());
     let mut out = String::new();
     let mut copied = 0;

@@ -35,7 +35,7 @@ fn whole_components_are_replaced_by_the_longest_match() {
             "/srv/hillside, /old/srv/hill, /claims/0",
         ),
     ] {
-        assert_eq!(redacted(text, &private(), TextOrigin::Daemon), expected);
+        assert_eq!(redact_paths(text, &private(), TextOrigin::Daemon), expected);
     }
 }
 
@@ -58,7 +58,7 @@ fn errors_name_an_unlisted_input_by_its_last_component() {
     ] {
         let text = error.to_string();
         assert_eq!(
-            redacted(&text, &[], TextOrigin::Daemon),
+            redact_paths(&text, &[], TextOrigin::Daemon),
             text.replace("/home/ops/", "")
         );
     }
@@ -68,7 +68,7 @@ fn errors_name_an_unlisted_input_by_its_last_component() {
 fn host_reports_redact_paths_but_not_urls() {
     let text = "/etc/hill/a.toml: cannot read `/opt/my rules/p.toml` for https://id.example/keys and/or more";
     let expected = "a.toml: cannot read `p.toml` for https://id.example/keys and/or more";
-    assert_eq!(redacted(text, &[], TextOrigin::Machine), expected);
+    assert_eq!(redact_paths(text, &[], TextOrigin::Machine), expected);
 }
 
 #[test]

@@ -225,7 +225,7 @@ impl ConnectionAcceptor {
                 accepted = listener.accept() => match accepted {
                     Ok((connection, peer)) => {
                         if open.tasks.len() >= self.limits.connections_max {
-                            ::metrics::counter!(metrics::REFUSED, "listener" => name).increment(1);
+                            ::metrics::counter!(metrics::REFUSED_CONNECTIONS, "listener" => name).increment(1);
                             if !open.close_unauthenticated().await && !open.close_idle(&self.close_requested).await {
                                 continue;
                             }

@@ -44,7 +44,7 @@ struct EndUserAdmission {
 
 pub(super) fn router(server: Authentication) -> Router {
     let admission = EndUserAdmission {
-        browser_share: server.in_flight.half(),
+        browser_share: server.in_flight.with_half_permits(),
         server,
         rate_limiter: ReloadableRateLimiter::new(Arc::new(|| REQUESTS_PER_SECOND_MAX)),
         per_user: TenantSemaphores::new(CONCURRENT_REQUESTS_MAX),

@@ -16,7 +16,7 @@ use crate::compose::missing_quote_message;
 
 /// The requirements for a reader's report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FindingsRule<'a> {
+pub struct FindingsRequirements<'a> {
     /// The document that was read; quotations from any other are rejected. `None` allows any document.
     pub path: Option<&'a str>,
     pub claims_max: u32,
@@ -27,7 +27,7 @@ pub struct FindingsRule<'a> {
 /// Checks a report against its sources. A report without claims is valid: its document does not answer the question.
 pub fn check_findings(
     findings: &Findings,
-    rule: FindingsRule<'_>,
+    rule: FindingsRequirements<'_>,
     sources: &dyn InputSources,
 ) -> CheckVerdict {
     let mut violations = ViolationCollector::default();
@@ -69,7 +69,7 @@ pub fn check_findings(
 fn quote_violation(
     quote: &Quote,
     place: &str,
-    rule: FindingsRule<'_>,
+    rule: FindingsRequirements<'_>,
     sources: &dyn InputSources,
 ) -> Option<(ReasonCode, String)> {
     if let Some(path) = rule.path.filter(|path| *path != quote.path) {

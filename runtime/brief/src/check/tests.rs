@@ -37,7 +37,7 @@ fn report(text: &str, quotes: &[Quote]) -> Findings {
     Findings { claims: vec![claim] }
 }
 
-const RULE: FindingsRule<'static> = FindingsRule {
+const RULE: FindingsRequirements<'static> = FindingsRequirements {
     path: Some("food.md"),
     claims_max: 1,
     wanted: None,
@@ -142,7 +142,7 @@ fn violations_over_the_limit_are_only_counted() {
             .claims
             .extend(report(&format!("Claim {index}."), &[]).claims);
     }
-    let rule = FindingsRule {
+    let rule = FindingsRequirements {
         claims_max: 1000,
         ..RULE
     };

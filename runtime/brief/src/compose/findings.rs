@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::document::{Encoding, Passage, SourceRange};
-use anthill_contracts::ports::sources::{InputSources, PLACE_BYTES_MAX, SourceError};
+use anthill_contracts::ports::sources::{InputSources, QUOTE_RANGE_BYTES_MAX, SourceError};
 use anthill_text::overlap::overlap;
 use anthill_text::word::comparison_key;
 use anthill_text::{encoding, name};
@@ -19,7 +19,7 @@ use crate::limits::BriefLimits;
 const QUOTES_MAX: usize = 256;
 
 /// Maximum size of a quotation's source range.
-pub(crate) const QUOTE_BYTES_MAX: u64 = PLACE_BYTES_MAX;
+pub(crate) const QUOTE_BYTES_MAX: u64 = QUOTE_RANGE_BYTES_MAX;
 
 /// Maximum number of findings given to a writer.
 const SELECTED_MAX: usize = 4096;
@@ -41,7 +41,7 @@ pub fn locate_findings(
         for quote in &claim.quotes {
             looked_up += 1;
             quotes.push(if looked_up > QUOTES_MAX {
-                unlocated_quote(path_of(quote, default_path), quote)
+                unlocated_quote(path_or_default(quote, default_path), quote)
             } else if let Some(whole) = locate_whole_passage(quote, passages, sources) {
                 whole
             } else {
@@ -56,13 +56,13 @@ pub fn locate_findings(
 fn build_finding(claim: &ClaimAnswer, quotes: Vec<Quote>, passages: &[Passage]) -> Finding {
     Finding {
         text: one_line(&claim.text),
-        heading: quotes.iter().find_map(|quote| heading(quote, passages)),
+        heading: quotes.iter().find_map(|quote| find_heading(quote, passages)),
         relevance_milli: claim.relevance_milli.min(1000),
         quotes,
     }
 }
 
-fn heading(quote: &Quote, passages: &[Passage]) -> Option<String> {
+fn find_heading(quote: &Quote, passages: &[Passage]) -> Option<String> {
     let place = quote.place?;
     let passage = passages
         .iter()
@@ -70,7 +70,7 @@ fn heading(quote: &Quote, passages: &[Passage]) -> Option<String> {
     passage.heading.clone()
 }
 
-fn path_of<'a>(quote: &'a QuoteAnswer, default_path: Option<&'a str>) -> &'a str {
+fn path_or_default<'a>(quote: &'a QuoteAnswer, default_path: Option<&'a str>) -> &'a str {
     if quote.path.trim().is_empty() {
         default_path.unwrap_or_default()
     } else {
@@ -115,7 +115,7 @@ fn locate_quote(
     default_path: Option<&str>,
     sources: &dyn InputSources,
 ) -> Result<Quote, SourceError> {
-    let path = path_of(quote, default_path);
+    let path = path_or_default(quote, default_path);
     let words = quote.quote.trim();
     if path.is_empty() {
         return Ok(unlocated_quote(path, quote));
@@ -260,14 +260,18 @@ fn merge_duplicates(findings: Vec<Findings>) -> Vec<(usize, Finding)> {
 /// Returns the paths of the documents that a response names.
 pub fn named_paths(answer: &FindingsAnswer) -> BTreeSet<String> {
     let quotes = answer.claims.iter().flat_map(|claim| &claim.quotes);
-    quotes.map(|quote| path_of(quote, None).to_owned()).collect()
+    quotes
+        .map(|quote| path_or_default(quote, None).to_owned())
+        .collect()
 }
 
 /// Removes the quotations from the given documents, and the claims that have no others.
-pub fn without_quotes_of(mut answer: FindingsAnswer, paths: &BTreeSet<String>) -> FindingsAnswer {
+pub fn without_quotes_from(mut answer: FindingsAnswer, paths: &BTreeSet<String>) -> FindingsAnswer {
     answer.claims.retain_mut(|claim| {
         let had_quotes = !claim.quotes.is_empty();
-        claim.quotes.retain(|quote| !paths.contains(path_of(quote, None)));
+        claim
+            .quotes
+            .retain(|quote| !paths.contains(path_or_default(quote, None)));
         !had_quotes || !claim.quotes.is_empty()
     });
     answer
@@ -292,7 +296,7 @@ pub fn quoted_paths<'a>(reports: impl IntoIterator<Item = &'a Findings>) -> BTre
 }
 
 /// Returns a brief's claims with their quotations, in reading order, for a critic to review.
-pub fn claims_of(brief: &Brief) -> Vec<Finding> {
+pub fn claims_with_quotes(brief: &Brief) -> Vec<Finding> {
     let by_number: BTreeMap<u32, Quote> = brief
         .citations
         .iter()

@@ -15,7 +15,7 @@ use crate::limits::BriefLimits;
 pub(crate) const TITLE_CHARS_MAX: usize = 200;
 
 /// The title of the section for documents that exceed the limit on sections.
-const REST_TITLE: &str = "Other documents";
+const OVERFLOW_TITLE: &str = "Other documents";
 
 /// Numbers quotations in order of first use, with one number per source range.
 struct CitationNumbering<'a> {
@@ -114,7 +114,7 @@ pub fn brief_from_outline(
         let mut claims = Vec::with_capacity(section.claims.len());
         for (claim_index, claim) in section.claims.iter().enumerate() {
             let place = format!("sections[{section_index}].claims[{claim_index}]");
-            match claim_from(claim, findings, &mut numbering) {
+            match resolve_claim(claim, findings, &mut numbering) {
                 Ok(claim) => claims.push(claim),
                 Err((reason, detail)) => violations.push(violation(reason, format!("{place} {detail}"))),
             }
@@ -139,7 +139,7 @@ pub fn brief_from_outline(
     }
 }
 
-fn claim_from(
+fn resolve_claim(
     claim: &OutlineClaim,
     findings: &[Finding],
     numbering: &mut CitationNumbering<'_>,
@@ -279,9 +279,9 @@ fn brief_by_document(
             Some(rest) if has_rest && index > own_sections => rest.claims.extend(claims),
             _ => {
                 let title = if index < own_sections {
-                    title(path)
+                    path_title(path)
                 } else {
-                    REST_TITLE.to_owned()
+                    OVERFLOW_TITLE.to_owned()
                 };
                 sections.push(Section { title, claims });
             }
@@ -297,7 +297,7 @@ fn cited_claim(finding: &Finding, numbering: &mut CitationNumbering<'_>) -> Opti
 }
 
 /// Turns a path into a title. A long path is truncated at the start, because its end is more informative.
-fn title(path: &str) -> String {
+fn path_title(path: &str) -> String {
     let path = one_line(path);
     let surplus = path.chars().count().saturating_sub(TITLE_CHARS_MAX);
     if surplus == 0 {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use anthill_contracts::job::artifact::body_of;
+use anthill_contracts::job::artifact::encode_body;
 use anthill_contracts::job::document::{Encoding, Passage, SkipReason, SkippedFile, SourceRange, Structure};
 use anthill_contracts::ports::sources::SourceError;
 use memory::MemorySources;
@@ -372,7 +372,7 @@ fn a_generalists_excess_claims_are_dropped() {
         };
         let brief =
             brief_from_findings(QUESTION, &found, &coverage, &output).expect("every quotation stands");
-        assert_eq!(claims_of(&brief).len(), expected);
+        assert_eq!(claims_with_quotes(&brief).len(), expected);
         assert!(check_brief(&brief, QUESTION, &output, &sources).accepted());
     }
 }
@@ -399,7 +399,7 @@ fn excess_documents_share_the_last_section() {
         };
         let coverage = Coverage::whole(sources.listing());
         let brief = partial_brief(QUESTION, vec![found.clone()], &coverage, &output);
-        assert_eq!(claims_of(&brief).len(), 9);
+        assert_eq!(claims_with_quotes(&brief).len(), 9);
         assert_eq!(
             check_brief(&brief, QUESTION, &output, &sources).violations,
             vec![]
@@ -453,8 +453,8 @@ fn hostile_text_cannot_break_the_page() {
 #[test]
 fn serialization_is_deterministic_and_round_trips() {
     let (brief, _) = good_brief();
-    let body = body_of(&brief);
-    assert_eq!(body, body_of(&brief.clone()));
+    let body = encode_body(&brief);
+    assert_eq!(body, encode_body(&brief.clone()));
     assert_eq!(serde_json::from_slice::<Brief>(&body).ok(), Some(brief));
 }
 

@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::evidence::{RankingEvidence, ReaderReport, TermCount, fraction, milli, weight};
-use super::similarity::Similarity;
+use super::evidence::{RankingEvidence, ReaderReport, TermCount, from_milli, term_weight, to_milli};
+use super::similarity::SimilarityIndex;
 use crate::brief::Findings;
 
 /// Number of distinct top-ranked claims, for each part of a question, that count as leading and so need only
@@ -51,7 +51,7 @@ pub(crate) fn rank(reports: Vec<ReaderReport<Findings>>) -> Vec<Findings> {
         let texts = report.body.claims.iter().map(|claim| claim.text.as_str());
         (report.evidence.as_ref(), texts.collect())
     });
-    let relevance = relevance(&claims.collect::<Vec<_>>());
+    let relevance = relevance_by_claim(&claims.collect::<Vec<_>>());
     let ranked = reports.into_iter().enumerate().map(|(index, mut report)| {
         if report.evidence.is_some_and(|evidence| !evidence.parts.is_empty()) {
             let claims = report.body.claims.into_iter().enumerate();
@@ -68,7 +68,7 @@ pub(crate) fn rank(reports: Vec<ReaderReport<Findings>>) -> Vec<Findings> {
 
 /// Returns the relevance of each claim to keep, keyed by report index and claim index. The best claim for
 /// each part of the question gets 1000.
-fn relevance(reports: &[(Option<&RankingEvidence>, Vec<&str>)]) -> HashMap<(usize, usize), u32> {
+fn relevance_by_claim(reports: &[(Option<&RankingEvidence>, Vec<&str>)]) -> HashMap<(usize, usize), u32> {
     let corpus = Corpus::from_evidence(reports.iter().filter_map(|(evidence, _)| *evidence));
     let mut parts: BTreeMap<usize, Vec<ScoredClaim<'_>>> = BTreeMap::new();
     for (report, (evidence, texts)) in reports.iter().enumerate() {
@@ -90,7 +90,7 @@ fn relevance(reports: &[(Option<&RankingEvidence>, Vec<&str>)]) -> HashMap<(usiz
                 claim,
                 text,
                 coverage,
-                score: coverage * fraction(matched.form) * *factor,
+                score: coverage * from_milli(matched.form) * *factor,
                 is_indirect: matched.is_indirect,
             });
             if !matched.is_indirect {
@@ -115,7 +115,7 @@ fn select(mut claims: Vec<ScoredClaim<'_>>) -> Vec<((usize, usize), u32)> {
         .first()
         .map_or(1.0, |claim| claim.score.max(f64::MIN_POSITIVE));
     let texts: Vec<&str> = direct.iter().take(COMPARED_MAX).map(|claim| claim.text).collect();
-    let distinct = Similarity::new(&texts).distinct();
+    let distinct = SimilarityIndex::new(&texts).distinct();
     let lead = distinct.get(LEAD_CLAIMS).copied().unwrap_or(texts.len());
     let mut seen = BTreeSet::new();
     let mut cited = BTreeSet::new();
@@ -129,14 +129,14 @@ fn select(mut claims: Vec<ScoredClaim<'_>>) -> Vec<((usize, usize), u32)> {
         };
         if claim.score >= share_min * best {
             cited.insert(claim.report);
-            kept.push(((claim.report, claim.claim), milli(claim.score / best)));
+            kept.push(((claim.report, claim.claim), to_milli(claim.score / best)));
         }
     }
     let indirect = indirect.iter().filter(|claim| cited.contains(&claim.report));
     kept.extend(indirect.map(|claim| {
         (
             (claim.report, claim.claim),
-            milli(INDIRECT_SHARE * claim.score / best),
+            to_milli(INDIRECT_SHARE * claim.score / best),
         )
     }));
     kept
@@ -172,7 +172,7 @@ impl<'a> Corpus<'a> {
 
     fn weight(&self, TermCount(term, importance, _): &TermCount) -> f64 {
         let (with, searched) = self.terms.get(term.as_str()).copied().unwrap_or_default();
-        weight(*importance, with, searched)
+        term_weight(*importance, with, searched)
     }
 }
 

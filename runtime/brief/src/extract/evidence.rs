@@ -70,21 +70,21 @@ impl ClaimMatch {
             .found
             .iter()
             .zip(weights)
-            .map(|(found, weight)| fraction(*found).min(1.0) * weight);
+            .map(|(found, weight)| from_milli(*found).min(1.0) * weight);
         covered.sum::<f64>() / weights.iter().sum::<f64>().max(f64::MIN_POSITIVE)
     }
 }
 
 /// Returns a term's weight: its importance times its rarity. `with` is the number of passages that contain
 /// the term, out of `passages`.
-pub(super) fn weight(importance: u32, with: usize, passages: usize) -> f64 {
+pub(super) fn term_weight(importance: u32, with: usize, passages: usize) -> f64 {
     // Added to the passage count. Otherwise, in a short text, the terms that never occur would outweigh all
     // others.
     const PASSAGES_MIN: f64 = 20.0;
-    fraction(importance) * (1.0 + (passages as f64 + PASSAGES_MIN) / (with as f64 + 1.0)).ln()
+    from_milli(importance) * (1.0 + (passages as f64 + PASSAGES_MIN) / (with as f64 + 1.0)).ln()
 }
 
-pub(super) fn fraction(milli: u32) -> f64 {
+pub(super) fn from_milli(milli: u32) -> f64 {
     f64::from(milli) / 1000.0
 }
 
@@ -93,6 +93,6 @@ pub(super) fn fraction(milli: u32) -> f64 {
     clippy::cast_sign_loss,
     reason = "the cast saturates"
 )]
-pub(super) fn milli(fraction: f64) -> u32 {
+pub(super) fn to_milli(fraction: f64) -> u32 {
     (fraction * 1000.0).round() as u32
 }

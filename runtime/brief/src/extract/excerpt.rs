@@ -4,11 +4,11 @@
 
 use std::ops::Range;
 
-use anthill_text::line::shortened;
+use anthill_text::line::shorten;
 
 use super::pieces::{MatchedText, PieceKind, TextPiece};
 use super::question::TermHits;
-use super::sentences::{as_claim, is_question, refers_back};
+use super::sentences::{is_question, refers_back, to_claim_text};
 use super::words::{has_literal, is_literal};
 use crate::answer::{ClaimAnswer, QuoteAnswer};
 use crate::check::CLAIM_BYTES_MAX;
@@ -40,7 +40,7 @@ pub(super) struct Excerpt {
 
 impl Excerpt {
     /// Returns an excerpt of a single piece.
-    pub(super) const fn bare(main: usize) -> Self {
+    pub(super) const fn single(main: usize) -> Self {
         Self {
             main,
             antecedent: None,
@@ -55,12 +55,12 @@ impl Excerpt {
     pub(super) fn around(main: usize, text: &MatchedText<'_>) -> Self {
         let pieces = &text.pieces;
         if !matches!(pieces[main].kind, PieceKind::Sentence(_) | PieceKind::Fragment) {
-            return Self::bare(main);
+            return Self::single(main);
         }
         let section = pieces[main].section;
         let after = pieces[main + 1..].iter().take(SEQUEL_PIECES_MAX + 1);
         let after: Vec<&TextPiece<'_>> = after.take_while(|piece| piece.section == section).collect();
-        let (length, introduces) = sequel(&pieces[main], &after);
+        let (length, introduces) = find_sequel(&pieces[main], &after);
         let sequel = main + 1..main + 1 + length;
         Self {
             main,
@@ -117,10 +117,10 @@ impl Excerpt {
             last = piece;
         }
         if matches!(last.kind, PieceKind::Sentence(_)) {
-            wording = as_claim(&wording);
+            wording = to_claim_text(&wording);
         }
         if wording.len() > CLAIM_BYTES_MAX {
-            wording = shortened(&wording, CLAIM_BYTES_MAX / 4);
+            wording = shorten(&wording, CLAIM_BYTES_MAX / 4);
         }
         wording
     }
@@ -136,7 +136,9 @@ impl Excerpt {
             pieces.chunk_by(|one, next| one.shares_passage(next) && one.range.end <= next.range.start);
         ClaimAnswer {
             text: self.claim_text(text),
-            quotes: passages.map(|run| quote(run[0], run[run.len() - 1])).collect(),
+            quotes: passages
+                .map(|run| quote_pieces(run[0], run[run.len() - 1]))
+                .collect(),
             relevance_milli,
         }
     }
@@ -144,7 +146,7 @@ impl Excerpt {
 
 /// Returns how many of the pieces in `after` belong to the excerpt of `main`, and whether `main` introduces
 /// them.
-fn sequel(main: &TextPiece<'_>, after: &[&TextPiece<'_>]) -> (usize, bool) {
+fn find_sequel(main: &TextPiece<'_>, after: &[&TextPiece<'_>]) -> (usize, bool) {
     let Some(next) = after.first() else {
         return (0, false);
     };
@@ -155,14 +157,14 @@ fn sequel(main: &TextPiece<'_>, after: &[&TextPiece<'_>]) -> (usize, bool) {
         .iter()
         .any(|end| main.text.ends_with(end));
     if next.kind == PieceKind::Code || is_open_ended {
-        return (run_length(after), true);
+        return (fitting_piece_count(after), true);
     }
     let is_bridge = next.kind != PieceKind::Label && next.text.len() <= BRIDGE_BYTES_MAX;
     if is_bridge && after.get(1).is_some_and(|piece| piece.kind == PieceKind::Code) {
         return (2, false);
     }
     if is_bridge && main.shares_passage(next) && next.text.ends_with(':') && after.len() > 1 {
-        return (1 + run_length(&after[1..]), false);
+        return (1 + fitting_piece_count(&after[1..]), false);
     }
     let continues = if main.shares_passage(next) {
         let is_specific =
@@ -175,7 +177,7 @@ fn sequel(main: &TextPiece<'_>, after: &[&TextPiece<'_>]) -> (usize, bool) {
 }
 
 /// Returns how many pieces of a block of code, a table or a list fit into a claim.
-fn run_length(pieces: &[&TextPiece<'_>]) -> usize {
+fn fitting_piece_count(pieces: &[&TextPiece<'_>]) -> usize {
     let class = |piece: &TextPiece<'_>| (piece.kind == PieceKind::Code, piece.kind == PieceKind::Row);
     let mut bytes = 0;
     let fitting = pieces.iter().take(SEQUEL_PIECES_MAX).take_while(|piece| {
@@ -209,7 +211,7 @@ fn find_field(main: usize, pieces: &[TextPiece<'_>]) -> Option<usize> {
 
 /// Quotes a passage from piece `first` to piece `last`. File offsets are known only if the quotation is the
 /// whole passage, or the passage has no markup.
-fn quote(first: &TextPiece<'_>, last: &TextPiece<'_>) -> QuoteAnswer {
+fn quote_pieces(first: &TextPiece<'_>, last: &TextPiece<'_>) -> QuoteAnswer {
     let passage = first.passage;
     let is_verbatim = passage.end.checked_sub(passage.start) == Some(passage.text.len() as u64);
     let range = first.range.start..last.range.end;

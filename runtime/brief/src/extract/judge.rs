@@ -2,7 +2,7 @@
 
 use anthill_contracts::ports::model::OpinionAnswer;
 
-use super::words::{Language, head};
+use super::words::{Language, truncate_bytes};
 use crate::brief::Finding;
 
 /// Minimum share of a claim's terms that must appear in its quotations.
@@ -11,7 +11,7 @@ const REASONS_MAX: usize = 8;
 const SHOWN_BYTES_MAX: usize = 120;
 
 /// Accepts the claims if each is supported by its quotations.
-pub(super) fn opinion(claims: &[Finding]) -> OpinionAnswer {
+pub(super) fn review_claims(claims: &[Finding]) -> OpinionAnswer {
     let texts: Vec<&str> = claims.iter().map(|claim| claim.text.as_str()).collect();
     let language = Language::detect(&texts.join("\n"));
     let mut reasons: Vec<String> = claims
@@ -39,7 +39,7 @@ fn is_supported(claim: &Finding, language: &Language) -> bool {
 }
 
 fn rejection_reason(claim: &Finding) -> String {
-    let shown = head(&claim.text, SHOWN_BYTES_MAX);
+    let shown = truncate_bytes(&claim.text, SHOWN_BYTES_MAX);
     match claim.quotes.len() {
         0 => format!("no quotation supports \"{shown}\""),
         _ => format!("no quotation says what \"{shown}\" says"),

@@ -92,7 +92,7 @@ impl<'a> MatchedText<'a> {
             let spans = if is_code {
                 code_spans(&passage.text)
             } else {
-                spans(passage, language)
+                passage_spans(passage, language)
             };
             let first = text.pieces.len();
             for (range, kind, shown) in spans.into_iter().take(PIECES_MAX - first) {
@@ -156,7 +156,7 @@ impl TextSection {
         Self {
             is_changelog,
             heading_hits: question.hits(&terms),
-            heading_share: question.count_in(&terms) as f64 / terms.len().max(1) as f64,
+            heading_share: question.count_matches(&terms) as f64 / terms.len().max(1) as f64,
             outline_hits: question.hits(&document_terms(&outline, language)),
             heading,
         }
@@ -181,7 +181,7 @@ fn are_neighbors(before: &Passage, passage: &Passage) -> bool {
 /// A piece before it is matched: its range, kind and text.
 type PieceSpan = (Range<usize>, PieceKind, String);
 
-fn spans(passage: &Passage, language: &Language) -> Vec<PieceSpan> {
+fn passage_spans(passage: &Passage, language: &Language) -> Vec<PieceSpan> {
     let text = passage.text.as_str();
     if let Some(header) = &passage.structure.header
         && text.len() <= ROW_BYTES_MAX

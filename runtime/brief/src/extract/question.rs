@@ -114,7 +114,7 @@ impl ParsedQuestion {
     }
 
     /// Counts the `terms` that are terms of the question or their synonyms.
-    pub(super) fn count_in(&self, terms: &[String]) -> usize {
+    pub(super) fn count_matches(&self, terms: &[String]) -> usize {
         terms
             .iter()
             .filter(|term| self.lookup.contains_key(*term))

@@ -5,13 +5,15 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use anthill_contracts::job::document::Passage;
 use anthill_text::word::comparison_key;
 
-use super::evidence::{ClaimMatch, RankingEvidence, ReaderReport, TermCount, fraction, milli, weight};
+use super::evidence::{
+    ClaimMatch, RankingEvidence, ReaderReport, TermCount, from_milli, term_weight, to_milli,
+};
 use super::excerpt::Excerpt;
 use super::pieces::{MatchedText, PieceKind};
 use super::question::ParsedQuestion;
 use super::relevance::best_match;
 use super::sentences;
-use super::similarity::{Similarity, centrality, vectors};
+use super::similarity::{SimilarityIndex, centrality, tf_idf_vectors};
 use super::strategy::{RankCriterion, ReadingStrategy};
 use super::words::Language;
 use crate::answer::FindingsAnswer;
@@ -40,7 +42,7 @@ struct ScoredExcerpt {
 }
 
 /// Returns the claims that answer the question, best first; none if nothing does.
-pub(super) fn report(
+pub(super) fn read_document(
     asked: &str,
     passages: &[Passage],
     claims_max: usize,
@@ -52,18 +54,20 @@ pub(super) fn report(
     let claims_max = strategy.claims_max(claims_max);
     if question.parts.is_empty() {
         return ReaderReport {
-            body: summary(&text, strategy, claims_max),
+            body: summarize(&text, strategy, claims_max),
             evidence: Some(RankingEvidence::default()),
         };
     }
-    let mut evidence = statistics(&text, &question);
-    let candidates = candidates(&text, &question, &evidence);
+    let mut evidence = term_statistics(&text, &question);
+    let candidates = find_candidates(&text, &question, &evidence);
     let mut chosen = choose(candidates, &text, strategy, claims_max);
     apply_strategy(&mut chosen, &text, strategy, claims_max);
     let mut seen = HashSet::new();
     let mut claims = Vec::new();
     for candidate in chosen {
-        let claim = candidate.excerpt.to_claim(&text, milli(candidate.score.min(1.0)));
+        let claim = candidate
+            .excerpt
+            .to_claim(&text, to_milli(candidate.score.min(1.0)));
         if seen.insert(comparison_key(&claim.text)) {
             claims.push(claim);
             evidence.matches.push(candidate.matched);
@@ -88,12 +92,12 @@ fn language_sample(question: &str, passages: &[Passage]) -> String {
     sample
 }
 
-fn statistics(text: &MatchedText<'_>, question: &ParsedQuestion) -> RankingEvidence {
+fn term_statistics(text: &MatchedText<'_>, question: &ParsedQuestion) -> RankingEvidence {
     let passages: Vec<_> = text.passage_hits().collect();
     let count = |index: &usize| {
         let term = &question.terms[*index];
         let with = passages.iter().filter(|hits| hits.has(*index)).count();
-        TermCount(term.text.clone(), milli(term.importance()), with)
+        TermCount(term.text.clone(), to_milli(term.importance()), with)
     };
     RankingEvidence {
         passages: passages.len(),
@@ -107,12 +111,13 @@ fn statistics(text: &MatchedText<'_>, question: &ParsedQuestion) -> RankingEvide
 }
 
 /// Returns the matching excerpts, best first. Ties stay in text order.
-fn candidates(
+fn find_candidates(
     text: &MatchedText<'_>,
     question: &ParsedQuestion,
     evidence: &RankingEvidence,
 ) -> Vec<ScoredExcerpt> {
-    let weigh = |TermCount(_, importance, with): &TermCount| weight(*importance, *with, evidence.passages);
+    let weigh =
+        |TermCount(_, importance, with): &TermCount| term_weight(*importance, *with, evidence.passages);
     let weights: Vec<Vec<f64>> = evidence
         .parts
         .iter()
@@ -121,7 +126,7 @@ fn candidates(
     let candidate = |main: usize| {
         let excerpt = Excerpt::around(main, text);
         let matched = best_match(&excerpt, text, question, &weights)?;
-        let score = matched.coverage(&weights[matched.part]) * fraction(matched.form);
+        let score = matched.coverage(&weights[matched.part]) * from_milli(matched.form);
         (matched.coverage(&weights[matched.part]) >= COVERAGE_MIN).then_some(ScoredExcerpt {
             excerpt,
             matched,
@@ -155,9 +160,10 @@ fn choose(
             .iter()
             .map(|candidate| candidate.excerpt.main)
             .collect();
-        for (candidate, central) in candidates
-            .iter_mut()
-            .zip(merits(text, &mains, RankCriterion::Centrality))
+        for (candidate, central) in
+            candidates
+                .iter_mut()
+                .zip(rate_pieces(text, &mains, RankCriterion::Centrality))
         {
             candidate.score *= 1.0 - CENTRALITY_SHARE * (1.0 - central);
         }
@@ -168,7 +174,7 @@ fn choose(
         .iter()
         .map(|candidate| candidate.excerpt.claim_text(text))
         .collect();
-    let distinct = Similarity::new(&wordings).distinct();
+    let distinct = SimilarityIndex::new(&wordings).distinct();
     distinct
         .into_iter()
         .take(wanted)
@@ -212,10 +218,10 @@ fn apply_strategy(
         .max_by(|one, other| share(one).total_cmp(&share(other)))
         .unwrap_or(own_section);
     let in_section = |candidate: &ScoredExcerpt| text.pieces[candidate.excerpt.main].section == section;
-    let mut sentences = sentences_of(text);
+    let mut sentences = standalone_scores(text);
     sentences.retain(|(index, _)| text.pieces[*index].section == section);
     let pick = if strategy.rank.looks_beyond_question() {
-        sort_by_merit(text, sentences, strategy.rank)
+        sort_by_criterion(text, sentences, strategy.rank)
             .first()
             .map(|(index, _)| *index)
     } else {
@@ -231,7 +237,7 @@ fn apply_strategy(
     };
     if let Some(pick) = pick.filter(is_new) {
         let mut candidate = best;
-        candidate.excerpt = Excerpt::bare(pick);
+        candidate.excerpt = Excerpt::single(pick);
         candidate.matched.is_indirect = claims_max > 1;
         chosen.insert(0, candidate);
         chosen.truncate(claims_max);
@@ -240,19 +246,22 @@ fn apply_strategy(
 
 /// Answers a question without a subject, such as "summarize this", with the sentences that the strategy rates
 /// best.
-fn summary(text: &MatchedText<'_>, strategy: ReadingStrategy, claims_max: usize) -> FindingsAnswer {
-    let rated = sort_by_merit(text, sentences_of(text), strategy.rank);
-    let claim = |(index, merit): &(usize, f64)| Excerpt::bare(*index).to_claim(text, milli(*merit));
+fn summarize(text: &MatchedText<'_>, strategy: ReadingStrategy, claims_max: usize) -> FindingsAnswer {
+    let rated = sort_by_criterion(text, standalone_scores(text), strategy.rank);
+    let claim = |(index, merit): &(usize, f64)| Excerpt::single(*index).to_claim(text, to_milli(*merit));
     let claims: Vec<_> = rated.iter().map(claim).collect();
     let texts: Vec<&str> = claims.iter().map(|claim| claim.text.as_str()).collect();
-    let distinct = Similarity::new(&texts).distinct().into_iter().take(claims_max);
+    let distinct = SimilarityIndex::new(&texts)
+        .distinct()
+        .into_iter()
+        .take(claims_max);
     FindingsAnswer {
         claims: distinct.map(|index| claims[index].clone()).collect(),
     }
 }
 
 /// Returns the index and the standalone score of every sentence.
-fn sentences_of(text: &MatchedText<'_>) -> Vec<(usize, f64)> {
+fn standalone_scores(text: &MatchedText<'_>) -> Vec<(usize, f64)> {
     let sentences = text
         .pieces
         .iter()
@@ -266,14 +275,14 @@ fn sentences_of(text: &MatchedText<'_>) -> Vec<(usize, f64)> {
 
 /// Keeps the first `COMPARED_MAX` sentences, multiplies their standalone scores by their rating under `rank`,
 /// and sorts them best first.
-fn sort_by_merit(
+fn sort_by_criterion(
     text: &MatchedText<'_>,
     mut sentences: Vec<(usize, f64)>,
     rank: RankCriterion,
 ) -> Vec<(usize, f64)> {
     sentences.truncate(COMPARED_MAX);
     let indexes: Vec<usize> = sentences.iter().map(|(index, _)| *index).collect();
-    for ((_, shape), merit) in sentences.iter_mut().zip(merits(text, &indexes, rank)) {
+    for ((_, shape), merit) in sentences.iter_mut().zip(rate_pieces(text, &indexes, rank)) {
         *shape *= merit;
     }
     sentences.sort_by(|one, other| other.1.total_cmp(&one.1));
@@ -281,24 +290,24 @@ fn sort_by_merit(
 }
 
 /// Rates pieces by the criterion `rank`, regardless of the question. The best piece gets 1.
-fn merits(text: &MatchedText<'_>, pieces: &[usize], rank: RankCriterion) -> Vec<f64> {
+fn rate_pieces(text: &MatchedText<'_>, pieces: &[usize], rank: RankCriterion) -> Vec<f64> {
     let terms: Vec<Vec<String>> = pieces
         .iter()
         .map(|index| text.pieces[*index].terms.clone())
         .collect();
     match rank {
         RankCriterion::Blend | RankCriterion::Overlap | RankCriterion::Centrality => {
-            centrality(&vectors(&terms))
+            centrality(&tf_idf_vectors(&terms))
         }
         RankCriterion::Lead => (0..pieces.len())
             .map(|position| 1.0 / (1.0 + position as f64))
             .collect(),
-        RankCriterion::Frequency => frequency(&terms),
+        RankCriterion::Frequency => frequency_scores(&terms),
     }
 }
 
 /// Scores each text by how often its terms occur in all texts, on average. The highest score is 1.
-fn frequency(texts: &[Vec<String>]) -> Vec<f64> {
+fn frequency_scores(texts: &[Vec<String>]) -> Vec<f64> {
     let mut counts: BTreeMap<&str, u32> = BTreeMap::new();
     for term in texts.iter().flatten() {
         *counts.entry(term).or_insert(0) += 1;
@@ -313,7 +322,7 @@ fn frequency(texts: &[Vec<String>]) -> Vec<f64> {
 }
 
 /// Returns the most central sentences of a text, in their original order.
-pub(super) fn most_central(text: &str, wanted: usize) -> Vec<String> {
+pub(super) fn most_central_sentences(text: &str, wanted: usize) -> Vec<String> {
     let language = Language::detect(text);
     let mut sentences: Vec<&str> = sentences::split(text)
         .into_iter()
@@ -325,7 +334,7 @@ pub(super) fn most_central(text: &str, wanted: usize) -> Vec<String> {
         .iter()
         .map(|sentence| language.terms(sentence))
         .collect();
-    let central = centrality(&vectors(&terms));
+    let central = centrality(&tf_idf_vectors(&terms));
     let mut order: Vec<usize> = (0..sentences.len()).collect();
     order.sort_by(|a, b| central[*b].total_cmp(&central[*a]));
     order.truncate(wanted);

@@ -4,7 +4,7 @@
 
 use anthill_text::sentence;
 
-use super::evidence::{ClaimMatch, milli};
+use super::evidence::{ClaimMatch, to_milli};
 use super::excerpt::Excerpt;
 use super::pieces::{MatchedText, PieceKind, TextPiece};
 use super::question::{ExpectedAnswer, ParsedQuestion, QuestionPart, TermHits};
@@ -58,7 +58,7 @@ pub(super) fn best_match(
     // A link or title that repeats the question adds nothing to it.
     let is_echo = main.kind == PieceKind::Fragment
         && excerpt.sequel.is_empty()
-        && question.count_in(&main.terms) == main.terms.len()
+        && question.count_matches(&main.terms) == main.terms.len()
         && !sentence::has_terminator(&main.text);
     let is_unanswered = is_question(&main.text) && excerpt.sequel.is_empty() && main.kind != PieceKind::Row;
     if !is_named || is_unanswered || is_echo || main.kind == PieceKind::Label {
@@ -89,7 +89,7 @@ pub(super) fn best_match(
     let answered = parts.filter(|(_, part)| is_answered(part, &found, question));
     let matches = answered.map(|(number, part)| ClaimMatch {
         part: number,
-        found: part.terms.iter().map(|term| milli(found[*term])).collect(),
+        found: part.terms.iter().map(|term| to_milli(found[*term])).collect(),
         form: 0,
         is_indirect: false,
     });
@@ -102,7 +102,7 @@ pub(super) fn best_match(
         * instruction_factor(excerpt, text, part, question)
         * (1.0 + HEADING_BONUS * section.heading_share);
     Some(ClaimMatch {
-        form: milli(form),
+        form: to_milli(form),
         ..best
     })
 }

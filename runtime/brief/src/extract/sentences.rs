@@ -51,7 +51,7 @@ pub(super) fn standalone_score(text: &str, language: &Language) -> Option<f64> {
     };
     shape *= if is_question(text) { 0.4 } else { 1.0 };
     shape *= if has_any(&joined, &BOILERPLATE) { 0.4 } else { 1.0 };
-    let is_pointer = has_any(&joined, &SIGNPOSTS)
+    let is_pointer = has_any(&joined, &NAVIGATION_PHRASES)
         || words
             .first()
             .is_some_and(|word| matches!(word.as_str(), "see" | "refer"));
@@ -76,7 +76,7 @@ const BOILERPLATE: [&str; 8] = [
 ];
 
 /// Phrases that refer to other parts of the text, or guide the reader through it.
-const SIGNPOSTS: [&str; 24] = [
+const NAVIGATION_PHRASES: [&str; 24] = [
     " chapter ",
     " chapters ",
     " section ",
@@ -156,7 +156,7 @@ fn is_title(text: &str, words: usize) -> bool {
 }
 
 /// Turns a sentence into a claim: strips list markers and trailing punctuation, and ends it with a full stop.
-pub(super) fn as_claim(quote: &str) -> String {
+pub(super) fn to_claim_text(quote: &str) -> String {
     let joined = quote.split_whitespace().collect::<Vec<_>>().join(" ");
     let bullet = joined.strip_prefix(['-', '*', '+', '\u{2022}', '\u{2013}', '\u{2014}', '#', '>']);
     let mut text = bullet.and_then(|rest| rest.strip_prefix(' ')).unwrap_or(&joined);

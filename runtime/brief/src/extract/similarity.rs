@@ -7,7 +7,7 @@ use anthill_text::word::comparison_key;
 use super::words::{Language, Vocabulary};
 
 /// Similarities below this are noise and create no edge in the graph.
-const LINK_MIN: f64 = 0.08;
+const EDGE_SIMILARITY_MIN: f64 = 0.08;
 const DAMPING: f64 = 0.85;
 /// Maximum number of power iterations.
 const ITERATIONS_MAX: usize = 40;
@@ -21,21 +21,24 @@ const SAMPLE_TEXTS: usize = 100;
 pub(super) type TermVector = Vec<(u32, f64)>;
 
 /// Claims, prepared for comparison.
-pub(super) struct Similarity {
+pub(super) struct SimilarityIndex {
     vectors: Vec<TermVector>,
     /// The names and numbers of each text.
     specifics: Vec<BTreeSet<String>>,
     normalized: Vec<String>,
 }
 
-impl Similarity {
+impl SimilarityIndex {
     pub(super) fn new(texts: &[impl AsRef<str>]) -> Self {
         let texts: Vec<&str> = texts.iter().map(AsRef::as_ref).collect();
         let language = Language::detect(&texts[..texts.len().min(SAMPLE_TEXTS)].join("\n"));
         let terms: Vec<Vec<String>> = texts.iter().map(|text| language.terms(text)).collect();
         Self {
-            vectors: vectors(&terms),
-            specifics: texts.iter().map(|text| specifics(text, language)).collect(),
+            vectors: tf_idf_vectors(&terms),
+            specifics: texts
+                .iter()
+                .map(|text| names_and_numbers(text, language))
+                .collect(),
             normalized: texts.iter().map(|text| comparison_key(text)).collect(),
         }
     }
@@ -64,7 +67,7 @@ impl Similarity {
 }
 
 /// Returns a text's numbers and capitalized words, except for a capitalized first word.
-fn specifics(text: &str, language: &Language) -> BTreeSet<String> {
+fn names_and_numbers(text: &str, language: &Language) -> BTreeSet<String> {
     let words = text.split(|letter: char| !letter.is_alphanumeric()).enumerate();
     let specific = words.filter(|(index, word)| {
         word.contains(char::is_numeric) || (*index > 0 && word.starts_with(char::is_uppercase))
@@ -75,7 +78,7 @@ fn specifics(text: &str, language: &Language) -> BTreeSet<String> {
         .collect()
 }
 
-pub(super) fn vectors(texts: &[Vec<String>]) -> Vec<TermVector> {
+pub(super) fn tf_idf_vectors(texts: &[Vec<String>]) -> Vec<TermVector> {
     let mut vocabulary = Vocabulary::default();
     let bags: Vec<BTreeMap<u32, u32>> = texts.iter().map(|terms| vocabulary.count_terms(terms)).collect();
     let mut holders: BTreeMap<u32, u32> = BTreeMap::new();
@@ -136,7 +139,7 @@ pub(super) fn centrality(vectors: &[TermVector]) -> Vec<f64> {
     if count == 0 {
         return Vec::new();
     }
-    let links = links(vectors);
+    let links = similarity_graph(vectors);
     let totals: Vec<f64> = links
         .iter()
         .map(|row| row.iter().map(|(_, weight)| weight).sum())
@@ -167,12 +170,12 @@ fn converge(mut ranks: Vec<f64>, hand_on: impl Fn(&[f64]) -> Vec<f64>) -> Vec<f6
     ranks
 }
 
-fn links(vectors: &[TermVector]) -> Vec<Vec<(usize, f64)>> {
+fn similarity_graph(vectors: &[TermVector]) -> Vec<Vec<(usize, f64)>> {
     let mut links = vec![Vec::new(); vectors.len()];
     for (i, a) in vectors.iter().enumerate() {
         for (j, b) in vectors.iter().enumerate().skip(i + 1) {
             let likeness = cosine(a, b);
-            if likeness >= LINK_MIN {
+            if likeness >= EDGE_SIMILARITY_MIN {
                 links[i].push((j, likeness));
                 links[j].push((i, likeness));
             }

@@ -6,7 +6,7 @@ use anthill_text::script;
 
 const TITLE_CHARS_MAX: usize = 80;
 /// Headings that are meaningless without their document.
-const GENERIC: [&str; 20] = [
+const GENERIC_HEADINGS: [&str; 20] = [
     "introduction",
     "overview",
     "summary",
@@ -38,7 +38,7 @@ pub(super) fn from_heading(heading: &str) -> Option<String> {
         .trim_start_matches(|c: char| c.is_ascii_digit() || matches!(c, '.' | '#' | '*' | ' ' | ')' | '-'))
         .trim_end_matches(['\u{b6}', '#', ':', '.', '*', ' '])
         .replace('`', "");
-    let generic = GENERIC.contains(&text.to_lowercase().as_str());
+    let generic = GENERIC_HEADINGS.contains(&text.to_lowercase().as_str());
     let chars = text.chars().count();
     let chars_min = if text.contains(script::is_unspaced) { 2 } else { 3 };
     (!generic && (chars_min..=TITLE_CHARS_MAX).contains(&chars)).then(|| capitalised(&text))
@@ -55,7 +55,10 @@ pub(super) fn from_path(path: &str) -> String {
         stem
     };
     let words = name.replace(['-', '_', '.'], " ");
-    let meaningful: Vec<&str> = words.split_whitespace().filter(|word| !is_number(word)).collect();
+    let meaningful: Vec<&str> = words
+        .split_whitespace()
+        .filter(|word| !is_chapter_number(word))
+        .collect();
     let text = if meaningful.is_empty() {
         words.trim().to_owned()
     } else {
@@ -70,7 +73,7 @@ pub(super) fn from_path(path: &str) -> String {
 }
 
 /// Whether a word is a chapter number, such as `04` or `ch04`.
-fn is_number(word: &str) -> bool {
+fn is_chapter_number(word: &str) -> bool {
     let digits = word.trim_start_matches("chapter").trim_start_matches("ch");
     !digits.is_empty() && digits.chars().all(|c| c.is_ascii_digit())
 }

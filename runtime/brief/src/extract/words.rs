@@ -124,7 +124,7 @@ pub(super) fn content_words(question: &str) -> Vec<String> {
 }
 
 /// Returns the longest prefix of a text with at most `bytes_max` bytes.
-pub(super) fn head(text: &str, bytes_max: usize) -> &str {
+pub(super) fn truncate_bytes(text: &str, bytes_max: usize) -> &str {
     &text[..text.floor_char_boundary(bytes_max)]
 }
 

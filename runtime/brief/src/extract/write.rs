@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::evidence::fraction;
-use super::similarity::Similarity;
+use super::evidence::from_milli;
+use super::similarity::SimilarityIndex;
 use super::titles;
 use crate::answer::{OutlineAnswer, OutlineClaim, OutlineSection};
 use crate::brief::Finding;
@@ -27,11 +27,11 @@ pub(super) struct OutlineLimits {
 /// The sufficiently relevant findings, best first, each with its number.
 struct RankedFindings<'a> {
     findings: Vec<(u32, &'a Finding)>,
-    similarity: Similarity,
+    similarity: SimilarityIndex,
 }
 
 /// Returns an outline. It has at least one claim if there is a finding and the limits allow any.
-pub(super) fn outline(findings: &[Finding], limits: OutlineLimits) -> OutlineAnswer {
+pub(super) fn build_outline(findings: &[Finding], limits: OutlineLimits) -> OutlineAnswer {
     let ranked = RankedFindings::new(findings);
     let mut words_left = limits.words;
     let mut chosen = Vec::new();
@@ -45,13 +45,13 @@ pub(super) fn outline(findings: &[Finding], limits: OutlineLimits) -> OutlineAns
     }
     let mut taken = BTreeSet::new();
     let titles_of = |number: usize, group: &[usize]| {
-        let source = |position: &usize| path(ranked.finding(*position));
+        let source = |position: &usize| first_quote_path(ranked.finding(*position));
         let is_mixed = group.iter().any(|position| source(position) != source(&group[0]));
         // The last section takes all remaining claims, whatever their topics.
         match number + 1 {
             1 if is_mixed && limits.sections == 1 => Vec::new(),
             count if is_mixed && count == limits.sections => vec!["Further findings".to_owned()],
-            _ => ranked.titles(group),
+            _ => ranked.title_candidates(group),
         }
     };
     let section = |(number, group): (usize, &Vec<usize>)| OutlineSection {
@@ -61,7 +61,7 @@ pub(super) fn outline(findings: &[Finding], limits: OutlineLimits) -> OutlineAns
             .map(|position| ranked.claim(*position, limits.words))
             .collect(),
     };
-    let groups = ranked.groups(&chosen, limits.sections);
+    let groups = ranked.group_into_sections(&chosen, limits.sections);
     OutlineAnswer {
         sections: groups
             .iter()
@@ -73,7 +73,7 @@ pub(super) fn outline(findings: &[Finding], limits: OutlineLimits) -> OutlineAns
 }
 
 /// Removes the last claim of an outline. Returns false if there is none.
-pub(super) fn drop_last(outline: &mut OutlineAnswer) -> bool {
+pub(super) fn drop_last_claim(outline: &mut OutlineAnswer) -> bool {
     let Some(section) = outline.sections.last_mut() else {
         return false;
     };
@@ -94,14 +94,14 @@ impl<'a> RankedFindings<'a> {
         findings.truncate(CANDIDATES_MAX);
         let best = findings
             .first()
-            .map_or(0.0, |(_, finding)| fraction(finding.relevance_milli));
-        findings.retain(|(_, finding)| fraction(finding.relevance_milli) >= RELEVANCE_SHARE_MIN * best);
+            .map_or(0.0, |(_, finding)| from_milli(finding.relevance_milli));
+        findings.retain(|(_, finding)| from_milli(finding.relevance_milli) >= RELEVANCE_SHARE_MIN * best);
         let texts: Vec<&str> = findings
             .iter()
             .map(|(_, finding)| finding.text.as_str())
             .collect();
         Self {
-            similarity: Similarity::new(&texts),
+            similarity: SimilarityIndex::new(&texts),
             findings,
         }
     }
@@ -112,8 +112,13 @@ impl<'a> RankedFindings<'a> {
 
     /// Groups the claims into sections, keeping their order. Adjacent claims with the same document and
     /// heading share a section.
-    fn groups(&self, chosen: &[usize], sections_max: usize) -> Vec<Vec<usize>> {
-        let source = |position: usize| (path(self.finding(position)), &self.finding(position).heading);
+    fn group_into_sections(&self, chosen: &[usize], sections_max: usize) -> Vec<Vec<usize>> {
+        let source = |position: usize| {
+            (
+                first_quote_path(self.finding(position)),
+                &self.finding(position).heading,
+            )
+        };
         let mut groups: Vec<Vec<usize>> = Vec::new();
         for position in chosen.iter().copied() {
             let is_full = groups.len() >= sections_max;
@@ -126,11 +131,11 @@ impl<'a> RankedFindings<'a> {
     }
 
     /// Returns the possible titles of a section: the headings of its claims, then the names of their documents.
-    fn titles(&self, group: &[usize]) -> Vec<String> {
+    fn title_candidates(&self, group: &[usize]) -> Vec<String> {
         let findings = || group.iter().map(|position| self.finding(*position));
         let headings = findings().filter_map(|finding| titles::from_heading(finding.heading.as_deref()?));
         headings
-            .chain(findings().map(|finding| titles::from_path(path(finding))))
+            .chain(findings().map(|finding| titles::from_path(first_quote_path(finding))))
             .collect()
     }
 
@@ -138,7 +143,8 @@ impl<'a> RankedFindings<'a> {
     fn claim(&self, position: usize, words_max: usize) -> OutlineClaim {
         let own = self.finding(position);
         let others = (0..self.findings.len()).filter(|other| {
-            path(self.finding(*other)) != path(own) && self.similarity.are_duplicates(position, *other)
+            first_quote_path(self.finding(*other)) != first_quote_path(own)
+                && self.similarity.are_duplicates(position, *other)
         });
         let backing = std::iter::once(position).chain(others).take(BACKING_MAX);
         OutlineClaim {
@@ -148,7 +154,7 @@ impl<'a> RankedFindings<'a> {
     }
 }
 
-fn path(finding: &Finding) -> &str {
+fn first_quote_path(finding: &Finding) -> &str {
     finding.quotes.first().map_or("", |quote| quote.path.as_str())
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use anthill_contracts::job::bundle::{RoleSpec, TEXT, contract_of_fields};
+use anthill_contracts::job::bundle::{RoleSpec, TEXT, fields_contract_name};
 use serde_json::{Map, Value, json};
 
 use super::{BundleReader, line_of};
@@ -28,7 +28,7 @@ impl BundleReader<'_> {
             return;
         }
         let line = line_of(head, "fields") + 1;
-        let contract = contract_of_fields(name);
+        let contract = fields_contract_name(name);
         if role.output != TEXT
             || role.answer.is_some()
             || self.parsed.bundle.contracts.contains_key(&contract)
@@ -39,7 +39,7 @@ impl BundleReader<'_> {
                 "remove one of them",
             );
         }
-        match schema(fields, head) {
+        match output_schema(fields, head) {
             Ok(schema) => {
                 role.output.clone_from(&contract);
                 self.parsed.bundle.contracts.insert(contract, schema);
@@ -54,10 +54,10 @@ impl BundleReader<'_> {
 }
 
 /// Returns the output schema. `required` lists the fields in file order, which a JSON object does not preserve.
-fn schema(fields: &Map<String, Value>, head: &str) -> Result<Arc<Value>, String> {
+fn output_schema(fields: &Map<String, Value>, head: &str) -> Result<Arc<Value>, String> {
     let mut properties = Map::new();
     for (name, form) in fields {
-        let schema = schema_of_field(
+        let schema = field_schema(
             form,
             head.split_once(&format!("{name}: ["))
                 .and_then(|(_, rest)| Some(rest.split_once(']')?.0)),
@@ -80,7 +80,7 @@ fn schema(fields: &Map<String, Value>, head: &str) -> Result<Arc<Value>, String>
 
 /// Returns the schema of one field. `list` is the source text of its allowed values, if they are written in
 /// brackets.
-fn schema_of_field(form: &Value, list: Option<&str>) -> Result<Value, String> {
+fn field_schema(form: &Value, list: Option<&str>) -> Result<Value, String> {
     let is_type = |form: &Value| {
         ["string", "number", "integer", "boolean"]
             .iter()
@@ -98,7 +98,7 @@ fn schema_of_field(form: &Value, list: Option<&str>) -> Result<Value, String> {
         }
         Value::Array(values) if !values.is_empty() => match &values[..] {
             [item] if is_type(item) || item.is_array() => {
-                json!({ "type": "array", "items": schema_of_field(item, None)? })
+                json!({ "type": "array", "items": field_schema(item, None)? })
             }
             _ if values.iter().all(Value::is_string) => json!({ "type": "string", "enum": values }),
             _ if values.iter().all(Value::is_i64) => json!({ "type": "integer", "enum": values }),

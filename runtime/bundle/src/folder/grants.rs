@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use anthill_contracts::job::bundle::EVERY_TOOL;
-use anthill_contracts::job::tool_names::{ALIASES, DEFAULTS, SKILL, aliased, full_mcp_tool_name};
+use anthill_contracts::job::tool_names::{ALIASES, DEFAULTS, SKILL, full_mcp_tool_name, resolve_alias};
 use anthill_contracts::job::wait::DELEGATE;
 use anthill_contracts::job::workspace::BASH;
 use anthill_contracts::ports::tool::ToolRun;
@@ -65,7 +65,7 @@ impl BundleReader<'_> {
         if reachable.remove(EVERY_TOOL) {
             let excluded: Vec<&str> = wildcard_exclusions(&self.parsed.bundle).collect();
             reachable.extend(
-                self.catalog()
+                self.all_tool_names()
                     .into_iter()
                     .filter(|tool| !excluded.contains(&tool.as_str())),
             );
@@ -79,7 +79,7 @@ impl BundleReader<'_> {
     }
 
     /// Returns the names of the built-in and bundle-defined tools.
-    fn catalog(&self) -> BTreeSet<String> {
+    fn all_tool_names(&self) -> BTreeSet<String> {
         // An invalid tool file is reported separately.
         let own = self.files_in(TOOLS, ".toml").into_iter().map(|(_, name, _)| name);
         let others = self.runtime.tools.iter().chain(self.parsed.bundle.tools.keys());
@@ -132,7 +132,7 @@ impl BundleReader<'_> {
     /// Returns the tools that `tools` grants, before restrictions.
     fn listed_tools(&mut self, file: &RoleFile<'_>) -> BTreeSet<String> {
         let line = file.line_of("tools");
-        let catalog = self.catalog();
+        let catalog = self.all_tool_names();
         let is_of_assistant = !self.layout.uses_roles_folder() || names::has_agent_ending(&self.file);
         let (listed, has_defaults) = match &file.front.tools {
             Some(Tools::Names(names)) => (names.to_vec(), false),
@@ -167,9 +167,9 @@ impl BundleReader<'_> {
         let is_foreign = file.is_agent_file() && (is_of_assistant || !listed.iter().all(is_ours));
         let mut unknown = Vec::new();
         for entry in listed {
-            let (name, is_scoped) = split_scope(&entry);
+            let (name, is_scoped) = split_path_pattern(&entry);
             let is_exact = is_ours(&name);
-            let aliased = match aliased(&name) {
+            let aliased = match resolve_alias(&name) {
                 _ if is_exact && (!is_foreign || self.is_bundle_tool(&name)) => Vec::new(),
                 _ if name == EVERY_TOOL => self.available_built_ins(&CODE_TOOLS),
                 tools => [self.available_built_ins(tools), self.tool_group(&name)].concat(),
@@ -279,8 +279,8 @@ impl BundleReader<'_> {
         }
         let line = file.line_of("disallowedTools");
         for entry in file.front.disallowed_tools.iter().flat_map(NameList::to_vec) {
-            let (name, is_scoped) = split_scope(&entry);
-            let catalog = self.catalog();
+            let (name, is_scoped) = split_path_pattern(&entry);
+            let catalog = self.all_tool_names();
             let known = catalog
                 .iter()
                 .map(String::as_str)
@@ -363,7 +363,7 @@ impl BundleReader<'_> {
         };
         let matching = ALIASES.iter().filter(|(names, _)| names.split(' ').any(matches));
         let aliased = matching.flat_map(|(_, tools)| self.available_built_ins(tools));
-        self.catalog()
+        self.all_tool_names()
             .into_iter()
             .filter(|tool| {
                 matches(&tool.to_lowercase())
@@ -384,12 +384,15 @@ const PATTERN_REMEDY: &str =
     "remove the pattern, and select files with `include` and `exclude` in the job's `inputs`";
 
 /// Splits an entry such as `Read(./src/**)` into the tool's name and whether it is limited to some paths.
-fn split_scope(entry: &str) -> (String, bool) {
+fn split_path_pattern(entry: &str) -> (String, bool) {
     let (name, pattern) = entry.split_once('(').unwrap_or((entry, "*"));
-    (name.trim().to_owned(), is_scope(pattern.trim_end_matches(')')))
+    (
+        name.trim().to_owned(),
+        restricts_paths(pattern.trim_end_matches(')')),
+    )
 }
 
-fn is_scope(pattern: &str) -> bool {
+fn restricts_paths(pattern: &str) -> bool {
     !matches!(pattern.trim().trim_start_matches("./"), "" | "*" | "**" | "**/*")
 }
 
@@ -403,7 +406,7 @@ fn parse_permissions(value: &Value, line: usize) -> Option<Vec<PermissionRule>> 
             (Some("ask"), _) => PermissionEffect::Ask,
             _ => PermissionEffect::Deny,
         },
-        is_scoped: is_scope(pattern),
+        is_scoped: restricts_paths(pattern),
         line,
     };
     match value {

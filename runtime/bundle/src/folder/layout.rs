@@ -32,7 +32,7 @@ pub const SKILL_FOLDERS: [&str; 6] = [
 ];
 
 /// Top-level folders whose Markdown files are never agents.
-const NOT_SEARCHED: [&str; 4] = [PROGRAMS, "evals", "anthill-out", "node_modules"];
+const EXCLUDED_FOLDERS: [&str; 4] = [PROGRAMS, "evals", "anthill-out", "node_modules"];
 
 /// The arrangement of a bundle's files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,9 +65,9 @@ impl Layout {
         let has_roles =
             any(&|path| child_stem(path, ROLES, ".md").is_some_and(|stem| has_manifest || stem != "README"));
         let has_tools = any(&|path| child_stem(path, TOOLS, ".toml").is_some());
-        let is_project = any(&|path| strip_any_folder(path, &AGENT_FOLDERS).is_some_and(is_candidate));
+        let is_project = any(&|path| strip_any_folder(path, &AGENT_FOLDERS).is_some_and(is_role_candidate));
         let has_other_roles =
-            any(&|path| is_candidate(path) && (!path.contains('/') || path.starts_with("agents/")));
+            any(&|path| is_role_candidate(path) && (!path.contains('/') || path.starts_with("agents/")));
         let roles = if has_manifest && (has_roles || has_tools && !has_other_roles) {
             RoleLocation::Roles
         } else if is_project {
@@ -122,7 +122,7 @@ impl Layout {
             RoleLocation::Project => {
                 let below =
                     strip_any_folder(path, &AGENT_FOLDERS).or_else(|| strip_any_folder(path, &["agents"]));
-                below.is_some_and(is_candidate)
+                below.is_some_and(is_role_candidate)
             }
             RoleLocation::Plugins => is_searched(path) && (!path.contains('/') || is_below_agents(path)),
             RoleLocation::Tree => is_searched(path),
@@ -155,11 +155,11 @@ fn is_below_agents(path: &str) -> bool {
 }
 
 fn is_searched(path: &str) -> bool {
-    strip_any_folder(path, &NOT_SEARCHED).is_none() && is_candidate(path)
+    strip_any_folder(path, &EXCLUDED_FOLDERS).is_none() && is_role_candidate(path)
 }
 
 /// Whether a path is a visible Markdown file other than a README, a skill or a prompt.
-fn is_candidate(path: &str) -> bool {
+fn is_role_candidate(path: &str) -> bool {
     let Some(rest) = path.strip_suffix(".md") else {
         return false;
     };

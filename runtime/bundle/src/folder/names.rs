@@ -39,7 +39,7 @@ pub(super) fn role_name(declared: Option<&str>, stem: &str) -> String {
 
 /// Returns fallback names for a role whose name is taken: its file's stem, its name prefixed with its folder's, then
 /// numbered names.
-pub(super) fn alternatives<'a>(name: &'a str, path: &str) -> impl Iterator<Item = String> + 'a {
+pub(super) fn fallback_names<'a>(name: &'a str, path: &str) -> impl Iterator<Item = String> + 'a {
     let mut folders = path.rsplit('/').skip(1);
     let folder = folders.find(|folder| !AGENT_FOLDER_NAMES.contains(folder));
     let qualified = folder.and_then(|folder| slug(&format!("{folder}-{name}")));

@@ -37,7 +37,7 @@ impl BundleReader<'_> {
             }
         }
         let bundle = &mut self.parsed.bundle;
-        if let Some(outputs) = lone_reader_output(&bundle.roles) {
+        if let Some(outputs) = unmerged_output_contract(&bundle.roles) {
             let joining = Arc::new(join::join_role(&outputs));
             bundle.roles.insert(JOIN.to_owned(), joining);
         }
@@ -153,7 +153,7 @@ fn node_lines(text: &str) -> BTreeMap<String, (usize, bool)> {
 
 /// If the bundle's only worker role runs once per item, returns its output contract. Such a bundle has no
 /// role that merges the outputs.
-fn lone_reader_output(roles: &BTreeMap<String, Arc<RoleSpec>>) -> Option<String> {
+fn unmerged_output_contract(roles: &BTreeMap<String, Arc<RoleSpec>>) -> Option<String> {
     let mut workers = roles.values().filter(|role| is_worker_role(role));
     let only = workers.next().filter(|_| workers.next().is_none())?;
     (only.input == RoleInput::Item).then(|| only.output.clone())

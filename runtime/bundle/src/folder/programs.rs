@@ -173,7 +173,7 @@ impl<'a> BundleReader<'a> {
 /// Whether a text is `HOST` or `HOST:PORT`, spelled as a URL would spell it.
 pub(super) fn is_host(host: &String) -> bool {
     let url = page_url::expand(&format!("https://{host}/"), &Map::new());
-    url.is_ok_and(|url| page_url::refusal(&url, std::slice::from_ref(host)).is_none())
+    url.is_ok_and(|url| page_url::rejection_reason(&url, std::slice::from_ref(host)).is_none())
 }
 
 /// Returns a `silence_seconds_max` of the role's program or checks that is out of range or cannot be

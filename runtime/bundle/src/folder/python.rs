@@ -8,7 +8,7 @@ use anthill_contracts::ports::program::{Program, ProgramFiles};
 use anthill_contracts::text_file;
 
 use super::{BundleDiagnostic, BundleReader, PROGRAMS, TOOLS, ToolFile};
-use crate::front_matter::CheckText;
+use crate::front_matter::CheckSetting;
 use crate::parse_file;
 
 /// The path of the wrapper script among a bundle's programs.
@@ -84,8 +84,8 @@ impl BundleReader<'_> {
     }
 
     /// Turns each check that is named `programs/NAME.py` into a program.
-    pub(super) fn resolve_python_checks(&mut self, checks: &mut Vec<CheckText>, line: usize) {
-        checks.retain_mut(|CheckText(check)| {
+    pub(super) fn resolve_python_checks(&mut self, checks: &mut Vec<CheckSetting>, line: usize) {
+        checks.retain_mut(|CheckSetting(check)| {
             let CheckSpec::Native(path) = check else { return true };
             let Some(stem) = path.strip_suffix(".py") else { return true };
             let name = stem.rsplit('/').next().unwrap_or(stem).to_owned();

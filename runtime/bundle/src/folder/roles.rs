@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anthill_contracts::id::is_name;
 use anthill_contracts::job::bundle::{
-    CLAIM_TOOL, CheckSpec, DEPTH_MAX, EVERY_TOOL, RoleInput, RoleRunner, RoleSpec, TEXT, contract_of_fields,
+    CLAIM_TOOL, CheckSpec, DEPTH_MAX, EVERY_TOOL, RoleInput, RoleRunner, RoleSpec, TEXT, fields_contract_name,
 };
 use anthill_contracts::job::spec::ReviewSpec;
 use anthill_contracts::job::supervision::Supervision;
@@ -108,7 +108,7 @@ impl BundleReader<'_> {
             return None;
         }
         let is_free = |name: &String| !self.parsed.role_files.contains_key(name);
-        let free = names::alternatives(&name, &self.file).find(is_free)?;
+        let free = names::fallback_names(&name, &self.file).find(is_free)?;
         let message = format!("`{other}` already defines the role `{name}`, so this one is named `{free}`");
         self.warn(line, message, "give each agent its own `name`");
         Some(free)
@@ -293,7 +293,7 @@ impl BundleReader<'_> {
             if self.runtime.skips_checks {
                 continue;
             }
-            let remedy = if role.output.ends_with(&contract_of_fields("")) {
+            let remedy = if role.output.ends_with(&fields_contract_name("")) {
                 "write a column as `{{ COLUMN }}`, without a filter or test"
             } else {
                 "fix the template"
@@ -302,7 +302,7 @@ impl BundleReader<'_> {
                 self.error(before + error.line, error.message, remedy);
             }
             if slot == TemplateSlot::System
-                && let Some(error) = templates::misplaced_fragment(text)
+                && let Some(error) = templates::misplaced_fragment_error(text)
             {
                 self.warn(
                     before + error.line,

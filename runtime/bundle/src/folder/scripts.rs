@@ -37,13 +37,13 @@ fn find_script<'a>(words: &[&'a str]) -> Option<&'a str> {
             ["-c", command, ..] if !command.contains(|letter| "$;&|<>()`'\"*\n".contains(letter)) => {
                 find_script(&command.split_whitespace().collect::<Vec<_>>())
             }
-            _ => operand(arguments, "cs"),
+            _ => script_argument(arguments, "cs"),
         },
-        "python" | "pypy" => operand(arguments, "cm"),
+        "python" | "pypy" => script_argument(arguments, "cm"),
         "node" | "nodejs" | "tsx" | "ts-node" | "ruby" | "perl" | "lua" | "Rscript" => {
-            operand(arguments, "eEp")
+            script_argument(arguments, "eEp")
         }
-        "php" => operand(arguments, "r"),
+        "php" => script_argument(arguments, "r"),
         "awk" | "gawk" | "mawk" | "sed" | "jq" => {
             let mut pairs = arguments.windows(2);
             pairs.find_map(|pair| matches!(pair[0], "-f" | "--file" | "--from-file").then_some(pair[1]))
@@ -63,7 +63,7 @@ fn find_script<'a>(words: &[&'a str]) -> Option<&'a str> {
 
 /// Returns the script among an interpreter's arguments, or `None` if the code is given inline. `inline` lists
 /// the letters of the options that take inline code, such as `c` for `-c`.
-fn operand<'a>(arguments: &[&'a str], inline: &str) -> Option<&'a str> {
+fn script_argument<'a>(arguments: &[&'a str], inline: &str) -> Option<&'a str> {
     for (index, word) in arguments.iter().enumerate() {
         let is_inline = match word.strip_prefix('-') {
             Some("" | "-eval" | "-print") => true,

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anthill_contracts::digest::Blob;
-use anthill_contracts::job::bundle::{TEXT, role_of_tool};
+use anthill_contracts::job::bundle::{TEXT, tool_role_name};
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::ports::program::{Program, ProgramFiles};
 use anthill_contracts::ports::tool::{BundleTool, EffectClass, ToolRun};
@@ -132,7 +132,7 @@ impl BundleReader<'_> {
             if has_pages {
                 properties["offset"] = json!({ "type": "integer", "minimum": 0, "description": "The byte at which to continue a long file" });
             }
-            let arguments = schema(&properties, &["name"]);
+            let arguments = skill_tool_schema(&properties, &["name"]);
             self.add_skill_tool(
                 read,
                 BundleTool::new(&list, EffectClass::Pure, arguments, ToolRun::SkillText(texts)),
@@ -148,7 +148,7 @@ impl BundleReader<'_> {
             let description = "Runs a script of a skill in the skill's directory, and returns its output. It has no network, \
                                and cannot see your documents: pass their text as `input`.";
             let shell = ToolRun::SkillScript(Program::new(vec!["sh".to_owned()]));
-            let arguments = schema(&properties, &["name", "path"]);
+            let arguments = skill_tool_schema(&properties, &["name", "path"]);
             self.add_skill_tool(
                 run,
                 BundleTool::new(description, EffectClass::Read, arguments, shell),
@@ -180,7 +180,7 @@ impl BundleReader<'_> {
             .filter_map(|node| node.tool.as_ref());
         if !listed.chain(called).any(|tool| tool == name) {
             bundle.tools.remove(name);
-            bundle.roles.remove(&role_of_tool(name));
+            bundle.roles.remove(&tool_role_name(name));
             return;
         }
         let mut programs = self.parsed.files.files.clone();
@@ -267,7 +267,7 @@ impl BundleReader<'_> {
     }
 }
 
-fn schema(properties: &Value, required: &[&str]) -> Arc<Value> {
+fn skill_tool_schema(properties: &Value, required: &[&str]) -> Arc<Value> {
     let mut properties = properties.clone();
     properties["name"]["type"] = "string".into();
     Arc::new(

@@ -154,7 +154,7 @@ fn key_line(text: &str, key: &str) -> usize {
 }
 
 /// Returns the names of an object schema's properties.
-fn properties(schema: &Value) -> Vec<&str> {
+fn property_names(schema: &Value) -> Vec<&str> {
     let properties = schema["properties"].as_object().into_iter().flatten();
     properties.map(|(name, _)| name.as_str()).collect()
 }
@@ -475,20 +475,22 @@ impl BundleReader<'_> {
             Ok(url)
                 if url.scheme() == "http"
                     && url.domain().is_some_and(|name| listing.allow(name).is_ok())
-                    && listing.refusal(&url, &file.hosts).is_none() =>
+                    && listing.rejection_reason(&url, &file.hosts).is_none() =>
             {
                 self.warn(line, "plain `http` to a name works only where the operator lists that name in `network.private`", "use `https` for a public host");
                 None
             }
             // An invalid host is reported separately, at its own line.
-            Ok(url) => page_url::refusal(&url, &file.hosts).filter(|_| file.hosts.iter().all(is_host)),
+            Ok(url) => {
+                page_url::rejection_reason(&url, &file.hosts).filter(|_| file.hosts.iter().all(is_host))
+            }
             Err(rejected) => Some(rejected),
         };
         if let Some(message) = rejected {
             let remedy = "use a URL such as `https://api.example.org/rates/{day}`, and list `api.example.org` in `hosts`; plain `http` needs the port there";
             self.error(line, message, remedy);
         }
-        let Some(mut known) = source.arguments.map(properties) else {
+        let Some(mut known) = source.arguments.map(property_names) else {
             return;
         };
         if file.effect.0.writes() {

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 
 /// The keys that decide what a role may do.
-const ACCESS: [&str; 7] = [
+const ACCESS_KEYS: [&str; 7] = [
     "tools",
     "anthill",
     "disallowedTools",
@@ -14,31 +14,31 @@ const ACCESS: [&str; 7] = [
 ];
 
 /// The keys that are valid only under `anthill`.
-const ANTHILL_ONLY: &str = "run models input takes output proposes answer compose checks rounds verified scope strategies user card \
+const ANTHILL_ONLY_KEYS: &str = "run models input takes output proposes answer compose checks rounds verified scope strategies user card \
     delegates depth_max compact_tokens spread restarts required supervise";
 
 /// Keys that change an agent's behaviour in coding assistants.
-const BEHAVIOURAL: &str = "model mode permissionMode hooks mcpServers mcp-servers maxTurns maxSteps steps skills memory \
+const BEHAVIOURAL_KEYS: &str = "model mode permissionMode hooks mcpServers mcp-servers maxTurns maxSteps steps skills memory \
     background isolation effort initialPrompt temperature top_p reasoningEffort prompt disable disabled handoffs agents \
     target infer user-invocable user-invokable disable-model-invocation allowed-tools allowedTools";
 
 /// Keys that only describe or display an agent, in lower case and without `-` and `_`.
-const COSMETIC: &str = "color colour icon emoji title displayname argumenthint hidden metadata version author authors \
+const COSMETIC_KEYS: &str = "color colour icon emoji title displayname argumenthint hidden metadata version author authors \
     license tags keywords category categories examples created updated date source homepage url id";
 
 /// Whether a key decides what a role may do, so that a mistake in it must not go unnoticed.
 pub(super) fn controls_access(key: &str) -> bool {
-    ACCESS.contains(&key)
+    ACCESS_KEYS.contains(&key)
 }
 
 /// Whether anthill or a coding assistant acts on a key.
 pub(super) fn is_agent_key(key: &str) -> bool {
-    is_supported(key) || list_contains(BEHAVIOURAL, key)
+    is_supported(key) || list_contains(BEHAVIOURAL_KEYS, key)
 }
 
 /// Whether a key occurs in agent files, with or without an effect.
 pub(super) fn is_known(key: &str) -> bool {
-    is_agent_key(key) || (list_contains(COSMETIC, key) && key != "examples")
+    is_agent_key(key) || (list_contains(COSMETIC_KEYS, key) && key != "examples")
 }
 
 /// Returns a key that is misplaced or misspelled, with the error message. Coding assistants ignore unknown
@@ -47,13 +47,13 @@ pub(super) fn find_mistake(keys: &Map<String, Value>) -> Option<(&str, String)> 
     let is_own_role = keys.contains_key("anthill");
     let unknown = keys.keys().filter(|key| !is_agent_key(key) && !is_cosmetic(key));
     let mut mistakes = unknown.filter_map(|key| {
-        let message = if list_contains(ANTHILL_ONLY, key) {
+        let message = if list_contains(ANTHILL_ONLY_KEYS, key) {
             is_own_role.then(|| format!("`{key}` is ignored at the top level; move it under `anthill:`"))?
         } else {
             let edits = |known: &str| strsim::damerau_levenshtein(&known.to_lowercase(), &key.to_lowercase());
             let of_own_roles = ["name", "description", "model", "tools", "anthill"].into_iter();
             let mut of_own_roles = of_own_roles.filter(|_| is_own_role);
-            let meant = ACCESS.into_iter().find(|known| edits(known) <= 1);
+            let meant = ACCESS_KEYS.into_iter().find(|known| edits(known) <= 1);
             let meant = meant.or_else(|| of_own_roles.find(|known| strsim::levenshtein(known, key) <= 2))?;
             format!("unknown key `{key}`; did you mean `{meant}`?")
         };
@@ -84,7 +84,7 @@ pub(super) fn ignored_key_warning(key: &str, value: &Value) -> Option<(String, &
         "mcpServers" | "mcp-servers" => "define the tools that the role needs in a bundle's `tools/`",
         "handoffs" | "agents" => "use a plan to connect roles",
         "allowed-tools" | "allowedTools" => "rename it to `tools`",
-        _ if list_contains(ANTHILL_ONLY, key) || key == "fields" => "move it under `anthill:`",
+        _ if list_contains(ANTHILL_ONLY_KEYS, key) || key == "fields" => "move it under `anthill:`",
         _ => "make sure that the role does not depend on it",
     };
     Some((format!("`{key}` is ignored"), remedy))
@@ -95,7 +95,7 @@ fn is_supported(key: &str) -> bool {
 }
 
 fn is_cosmetic(key: &str) -> bool {
-    list_contains(COSMETIC, &key.to_lowercase().replace(['-', '_'], ""))
+    list_contains(COSMETIC_KEYS, &key.to_lowercase().replace(['-', '_'], ""))
 }
 
 fn list_contains(list: &str, key: &str) -> bool {

@@ -11,7 +11,7 @@ use crate::parse_file;
 
 /// The labels, in lower case, of the example dialogues that descriptions often contain. They look like YAML
 /// keys.
-const DIALOGUE: [&str; 5] = ["context", "user", "assistant", "example", "examples"];
+const DIALOGUE_LABELS: [&str; 5] = ["context", "user", "assistant", "example", "examples"];
 
 /// A top-level key with its lines.
 struct RawYamlEntry<'a> {
@@ -24,13 +24,13 @@ struct RawYamlEntry<'a> {
 
 /// Returns the front matter with each invalid value quoted.
 pub(super) fn repair(head: &str) -> String {
-    let entries = entries(head).into_iter();
+    let entries = split_entries(head).into_iter();
     entries
         .map(|entry| entry.quoted().unwrap_or(entry.text))
         .collect()
 }
 
-fn entries(head: &str) -> Vec<RawYamlEntry<'_>> {
+fn split_entries(head: &str) -> Vec<RawYamlEntry<'_>> {
     let start = |key, line: &str| RawYamlEntry {
         key,
         text: line.to_owned(),
@@ -40,10 +40,10 @@ fn entries(head: &str) -> Vec<RawYamlEntry<'_>> {
     let mut current = start("", "");
     for line in head.split_inclusive('\n') {
         let continues_description = |key: &str| {
-            let is_dialogue = DIALOGUE.contains(&key.to_lowercase().as_str());
+            let is_dialogue = DIALOGUE_LABELS.contains(&key.to_lowercase().as_str());
             current.key == "description" && !keys::is_known(key) && (current.is_prose || is_dialogue)
         };
-        if let Some(key) = key_of(line).filter(|key| !continues_description(key)) {
+        if let Some(key) = top_level_key(line).filter(|key| !continues_description(key)) {
             entries.push(std::mem::replace(&mut current, start(key, line)));
         } else {
             current.is_prose |= !line.starts_with(|letter: char| letter.is_whitespace() || letter == '#');
@@ -54,7 +54,7 @@ fn entries(head: &str) -> Vec<RawYamlEntry<'_>> {
     entries
 }
 
-fn key_of(line: &str) -> Option<&str> {
+fn top_level_key(line: &str) -> Option<&str> {
     let (key, rest) = line.split_once(':')?;
     let key = key.trim_end();
     let is_word = key.starts_with(char::is_alphabetic)

@@ -14,7 +14,8 @@ use serde::{Deserialize, Deserializer};
 /// The program, worker or native role that does the work.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
 #[schemars(with = "RunForm")]
-pub struct RunText(pub RoleRunner);
+#[schemars(rename = "RunText")]
+pub struct RunSetting(pub RoleRunner);
 
 /// The program, worker or native role that does the work.
 #[derive(JsonSchema)]
@@ -55,9 +56,10 @@ enum CheckForm {
 /// A check on a role's work.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
 #[schemars(with = "CheckForm")]
-pub struct CheckText(pub CheckSpec);
+#[schemars(rename = "CheckText")]
+pub struct CheckSetting(pub CheckSpec);
 
-impl<'de> Deserialize<'de> for RunText {
+impl<'de> Deserialize<'de> for RunSetting {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_any(RunnerVisitor {
             expected: "`program: [NAME, ARGUMENT..]`, `worker: {}` or `native: NAME`",
@@ -71,7 +73,7 @@ impl<'de> Deserialize<'de> for RunText {
     }
 }
 
-impl<'de> Deserialize<'de> for CheckText {
+impl<'de> Deserialize<'de> for CheckSetting {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_any(RunnerVisitor {
             expected: "the name of a check, `opinion: ROLE` or `program: [NAME, ARGUMENT..]`",

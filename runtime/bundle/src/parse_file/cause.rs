@@ -23,7 +23,7 @@ pub(super) fn diagnose(error: &FileParseError, format: FileSyntax, text: &str) -
     }
     let near = line.chars().skip(error.column.saturating_sub(1 + DISTANCE_MAX));
     let near: String = near.take(2 * DISTANCE_MAX + 1).collect();
-    if let Some(message) = near.chars().find_map(odd_character) {
+    if let Some(message) = near.chars().find_map(unexpected_character_message) {
         return Some(message);
     }
     let (rest, _) = line.char_indices().nth(error.column.saturating_sub(1))?;
@@ -37,7 +37,7 @@ pub(super) fn diagnose(error: &FileParseError, format: FileSyntax, text: &str) -
         .then(|| "JSON does not allow NaN or Infinity; write a finite number".to_owned())
 }
 
-fn odd_character(sign: char) -> Option<String> {
+fn unexpected_character_message(sign: char) -> Option<String> {
     let (name, remedy) = match sign {
         '\u{a0}' | '\u{202f}' => ("no-break space", "replace it with a space"),
         '\u{2000}'..='\u{200a}' | '\u{3000}' => ("typographic space", "replace it with a space"),

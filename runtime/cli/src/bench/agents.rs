@@ -60,10 +60,16 @@ struct AgentsSample {
 /// Runs the bench.
 pub async fn agents(options: &BenchOptions) -> Result<AgentsCost, UserError> {
     let server = ChatServer::start(CALLS).await?;
-    let rig = BenchRig::with_models(&options.dir, "agents", 1, models(&server, options.parallel)).await?;
+    let rig = BenchRig::with_models(
+        &options.dir,
+        "agents",
+        1,
+        models_config(&server, options.parallel),
+    )
+    .await?;
     let mut pairs = Vec::new();
     for repetition in 0..=options.repetitions {
-        let ours = measure(&rig, options.n, || one_job(&rig)).await?;
+        let ours = measure(&rig, options.n, || run_job(&rig)).await?;
         let bare = measure(&rig, options.n, || server.replay_requests()).await?;
         // The first repetition is a warm-up.
         if repetition > 0 {
@@ -75,7 +81,7 @@ pub async fn agents(options: &BenchOptions) -> Result<AgentsCost, UserError> {
 }
 
 /// Returns the model configuration for a server, allowing `at_once` concurrent requests.
-pub(super) fn models(server: &ChatServer, at_once: usize) -> ModelsConfig {
+pub(super) fn models_config(server: &ChatServer, at_once: usize) -> ModelsConfig {
     let mut provider = ProviderConfig::new(ProviderKind::Openai);
     provider.base_url = Some(server.base_url());
     provider.proxy = Some("none".to_owned());
@@ -109,17 +115,17 @@ async fn measure<F: Future<Output = Result<(), UserError>>>(
     })
 }
 
-async fn one_job(rig: &BenchRig) -> Result<(), UserError> {
-    let mut run = rig.node.submit(job(&rig.dir)?).await?;
+async fn run_job(rig: &BenchRig) -> Result<(), UserError> {
+    let mut run = rig.node.submit(job_spec(&rig.dir)?).await?;
     require_success(run.watch.end().await)
 }
 
 /// Returns one job per agent, each over the documents in `dir`.
-pub(super) fn jobs(dir: &Path, agents: usize) -> Result<Vec<JobSpec>, UserError> {
-    (0..agents).map(|_| job(dir)).collect()
+pub(super) fn job_specs(dir: &Path, agents: usize) -> Result<Vec<JobSpec>, UserError> {
+    (0..agents).map(|_| job_spec(dir)).collect()
 }
 
-fn job(dir: &Path) -> Result<JobSpec, UserError> {
+fn job_spec(dir: &Path) -> Result<JobSpec, UserError> {
     let spec = serde_json::json!({
         "name": "agents",
         // Make each goal unique, or later jobs would reuse the first one's work.

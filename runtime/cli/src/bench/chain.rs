@@ -61,7 +61,7 @@ struct ChainSample {
 /// Runs the bench.
 pub async fn chain(options: &BenchOptions) -> Result<ChainCost, UserError> {
     let rig = BenchRig::with_documents(&options.dir, "chain", 1).await?;
-    let models = models(&rig.dir, options)?;
+    let models = write_model_scripts(&rig.dir, options)?;
     let mut measured = Vec::new();
     for repetition in 0..=options.repetitions {
         let outcome = run_repetition(&rig, &models, options).await?;
@@ -79,11 +79,11 @@ async fn run_repetition(
     models: &[String],
     options: &BenchOptions,
 ) -> Result<ChainSample, UserError> {
-    let specs = models.iter().map(|model| job(&rig.dir, model, options.n));
+    let specs = models.iter().map(|model| job_spec(&rig.dir, model, options.n));
     let specs: Vec<JobSpec> = specs.collect::<Result<_, _>>()?;
     let started = rig.clock.mono();
     let cpu_before = cpu_seconds();
-    let jobs = futures::stream::iter(specs).map(|spec| one_job(rig, spec));
+    let jobs = futures::stream::iter(specs).map(|spec| run_job(rig, spec));
     let jobs: Vec<JobId> = jobs.buffer_unordered(options.parallel).try_collect().await?;
     let took = rig.clock.mono().saturating_sub(started);
     let cpu = cpu_seconds() - cpu_before;
@@ -99,7 +99,7 @@ async fn run_repetition(
         .count();
     let mut encoded = Vec::with_capacity(journals.len());
     for journal in &journals {
-        encoded.push(encode(rig, journal).await?);
+        encoded.push(encode_appends(rig, journal).await?);
     }
     let bytes = encoded.iter().flatten().map(Vec::len).sum();
     let dir = rig.dir.clone();
@@ -119,7 +119,7 @@ async fn run_repetition(
 
 /// Writes a model script for each concurrent job, and returns the models' names. In every repetition, the
 /// model makes a series of tool calls and then answers.
-fn models(dir: &Path, options: &BenchOptions) -> Result<Vec<String>, UserError> {
+fn write_model_scripts(dir: &Path, options: &BenchOptions) -> Result<Vec<String>, UserError> {
     // Vary the arguments, because an agent that repeats the same call is stopped as stalled.
     let calls = (0..options.n / 2).map(|step| {
         format!("[[rules]]\ntimes = 1\ntool_calls = [{{ tool = \"list_files\", args = {{ after = \"{step}\" }} }}]\n")
@@ -133,7 +133,7 @@ fn models(dir: &Path, options: &BenchOptions) -> Result<Vec<String>, UserError> 
 }
 
 /// Returns a job with one agent that takes `steps` steps, plus a final one.
-fn job(dir: &Path, model: &str, steps: usize) -> Result<JobSpec, UserError> {
+fn job_spec(dir: &Path, model: &str, steps: usize) -> Result<JobSpec, UserError> {
     let spec = serde_json::json!({
         "name": "chain",
         // Make each goal unique, or later jobs would reuse the first one's work.
@@ -146,14 +146,14 @@ fn job(dir: &Path, model: &str, steps: usize) -> Result<JobSpec, UserError> {
     serde_json::from_value(spec).map_err(|error| UserError::new(&codes::DEFECT, error))
 }
 
-async fn one_job(rig: &BenchRig, spec: JobSpec) -> Result<JobId, UserError> {
+async fn run_job(rig: &BenchRig, spec: JobSpec) -> Result<JobId, UserError> {
     let mut run = rig.node.submit(spec).await?;
     run.watch.end().await.problem.map_or(Ok(()), Err)?;
     Ok(run.job_id)
 }
 
 /// Returns the bytes of each append: the frame, and the blobs that it references for the first time.
-async fn encode(rig: &BenchRig, journal: &[Frame]) -> Result<Vec<Vec<u8>>, UserError> {
+async fn encode_appends(rig: &BenchRig, journal: &[Frame]) -> Result<Vec<Vec<u8>>, UserError> {
     let mut appends = Vec::new();
     let mut seen = BTreeSet::new();
     for frame in journal {

@@ -82,7 +82,7 @@ impl ChildDaemon {
     }
 
     /// Returns the `HOST:PORT` of the authenticated HTTP API.
-    pub(super) fn http(&self) -> &str {
+    pub(super) fn http_address(&self) -> &str {
         self.address("http")
     }
 
@@ -98,7 +98,7 @@ impl ChildDaemon {
 
     /// Returns an HTTP client with this API key.
     pub(super) fn client_for(&self, key: &str) -> Result<CallerServices, UserError> {
-        let address = Address::Url(format!("http://{}", self.http()));
+        let address = Address::Url(format!("http://{}", self.http_address()));
         Ok(DaemonClient::new(&address, Some(key))?.services(None))
     }
 

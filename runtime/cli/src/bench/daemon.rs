@@ -38,10 +38,10 @@ pub use workspace::workspace;
 const SCOPE: &str = "work/agent";
 
 /// Concurrent requests that contribute signals.
-const CONTRIBUTORS: usize = 32;
+const CONTRIBUTION_CONCURRENCY: usize = 32;
 
 /// Number of distinct words in signals and goals.
-const VOCABULARY: f64 = 4096.0;
+const VOCABULARY_SIZE: f64 = 4096.0;
 
 const MIB: f64 = 1024.0 * 1024.0;
 
@@ -104,7 +104,10 @@ pub async fn daemon(options: &DaemonOptions) -> Result<DaemonCost, UserError> {
     let mut turns = Vec::new();
     for repetition in 0..=repetitions {
         let jobs = (repetition * n..(repetition + 1) * n).map(goal);
-        let [with, without] = [learned.cpu_ms(jobs.clone()).await?, empty.cpu_ms(jobs).await?];
+        let [with, without] = [
+            learned.measure_cpu_ms(jobs.clone()).await?,
+            empty.measure_cpu_ms(jobs).await?,
+        ];
         let knowledge = &learned.client.knowledge;
         let query = parse(json!({ "scope": SCOPE, "text": goal(repetition) }))?;
         turns.push([
@@ -168,17 +171,20 @@ impl KnowledgeBenchDaemon {
     async fn contribute(&self, options: &DaemonOptions) -> Result<(), UserError> {
         let contribute = |number: usize| async move {
             let contribution = parse(json!({
-                "scope": scope_of(number, options),
+                "scope": signal_scope(number, options),
                 "proposal": { "polarity": "do", "body": { "text": { "text": sentence(2 * number, 16) } } },
             }))?;
             self.client.teaching.contribute(contribution).await.map(drop)
         };
         let requests = futures::stream::iter(0..options.signals).map(contribute);
-        requests.buffer_unordered(CONTRIBUTORS).try_collect().await
+        requests
+            .buffer_unordered(CONTRIBUTION_CONCURRENCY)
+            .try_collect()
+            .await
     }
 
     /// Runs jobs one after the other, and returns the daemon's CPU time per job.
-    async fn cpu_ms(&self, goals: impl ExactSizeIterator<Item = String>) -> Result<f64, UserError> {
+    async fn measure_cpu_ms(&self, goals: impl ExactSizeIterator<Item = String>) -> Result<f64, UserError> {
         let count = goals.len();
         let before = CpuTimes::capture(&self.daemon.pid());
         for goal in goals {
@@ -233,7 +239,7 @@ fn write_fixture(options: &DaemonOptions, server: &ChatServer) -> Result<TempDir
 }
 
 /// Returns the scope of a signal: the jobs' scope, or one of 200 other scopes under 20 top-level ones.
-fn scope_of(number: usize, options: &DaemonOptions) -> String {
+fn signal_scope(number: usize, options: &DaemonOptions) -> String {
     if options.same_scope {
         return SCOPE.to_owned();
     }
@@ -256,7 +262,7 @@ fn sentence(seed: usize, words: usize) -> String {
             clippy::cast_sign_loss,
             reason = "at most the vocabulary"
         )]
-        let rank = (VOCABULARY * random.random::<f64>().powi(3)) as usize;
+        let rank = (VOCABULARY_SIZE * random.random::<f64>().powi(3)) as usize;
         [0, 4, 8].map(|shift| SYLLABLES[(rank >> shift) % 16]).concat()
     };
     (0..words).map(|_| word()).collect::<Vec<_>>().join(" ")

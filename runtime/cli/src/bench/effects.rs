@@ -25,7 +25,7 @@ use super::{BenchOptions, SampleSpread, parse, require_success, write_tree};
 const RULES: usize = 100;
 
 /// A script that makes as many sequential calls as its goal specifies.
-const CALLER: &str = r#"
+const CALLER_SCRIPT: &str = r#"
 read -r task
 goal=${task#*\"goal\":\"}
 set -- ${goal%%\"*}
@@ -83,18 +83,18 @@ pub async fn effects(
     let ruled = EffectsBenchDaemon::start(program, folder.path(), "ruled").await?;
     let mut turns = Vec::new();
     for _ in 0..=repetitions {
-        let [without, with] = [plain.cpu_us(n).await?, ruled.cpu_us(n).await?];
+        let [without, with] = [plain.measure_cpu_us(n).await?, ruled.measure_cpu_us(n).await?];
         turns.push([without, with - without, with / without]);
     }
     // The first repetition is a warm-up.
     let [cpu_us_per_call, policy_us_per_call, ratio_to_no_rules] =
         std::array::from_fn(|figure| SampleSpread::of(turns[1..].iter().map(|turn| turn[figure]).collect()));
-    let fixed = plain.frames(0, "read").await?;
-    let frames_per_read = (plain.frames(n, "read").await? - fixed) / n as f64;
-    let frames_per_write = (plain.frames(n, "write").await? - fixed) / n as f64;
+    let fixed = plain.count_frames(0, "read").await?;
+    let frames_per_read = (plain.count_frames(n, "read").await? - fixed) / n as f64;
+    let frames_per_write = (plain.count_frames(n, "write").await? - fixed) / n as f64;
     // The first job is a warm-up. SQLite's page caches may still grow during the second.
-    let before = plain.park(waiting).await?;
-    let bytes_per_waiting_task = (plain.park(waiting).await? - before) / waiting as f64;
+    let before = plain.measure_waiting_memory(waiting).await?;
+    let bytes_per_waiting_task = (plain.measure_waiting_memory(waiting).await? - before) / waiting as f64;
     plain.daemon.kill().await?;
     ruled.daemon.kill().await?;
     Ok(EffectCost {
@@ -135,7 +135,7 @@ impl EffectsBenchDaemon {
     }
 
     /// Runs a job of sequential calls, and returns its number of frames.
-    async fn frames(&self, calls: usize, tool: &str) -> Result<f64, UserError> {
+    async fn count_frames(&self, calls: usize, tool: &str) -> Result<f64, UserError> {
         let nodes = json!([{ "id": "work", "kind": "agent", "role": "caller" }]);
         let job_id = self.submit(&format!("{calls} {tool}"), nodes).await?;
         let mut updates = self.client.jobs.watch(job_id, 0).await?;
@@ -153,15 +153,15 @@ impl EffectsBenchDaemon {
         ))
     }
 
-    async fn cpu_us(&self, calls: usize) -> Result<f64, UserError> {
+    async fn measure_cpu_us(&self, calls: usize) -> Result<f64, UserError> {
         let before = CpuTimes::capture(&self.daemon.pid());
-        self.frames(calls, "search").await?;
+        self.count_frames(calls, "search").await?;
         self.wait_for_read_models().await?;
         Ok(CpuTimes::capture(&self.daemon.pid()).other_since(&before) * 1e6 / calls as f64)
     }
 
     /// Starts a job whose tasks wait for approval, and returns the daemon's resident memory.
-    async fn park(&self, tasks: usize) -> Result<f64, UserError> {
+    async fn measure_waiting_memory(&self, tasks: usize) -> Result<f64, UserError> {
         let items: Vec<String> = (0..tasks).map(|item| format!("item {item}")).collect();
         // Keep one task busy: a job with only waiting tasks would pause, and hold no memory at all.
         let nodes = json!([
@@ -241,7 +241,7 @@ fn write_fixture(folder: &Path) -> Result<(), UserError> {
         ("rules.toml", &rules),
         ("bundle/bundle.toml", "name = \"bench\"\n"),
         ("bundle/contracts/any.json", r#"{"type": "object"}"#),
-        ("bundle/programs/caller", CALLER),
+        ("bundle/programs/caller", CALLER_SCRIPT),
         ("bundle/roles/caller.md", &role("none", "sh, programs/caller")),
         ("bundle/roles/mapper.md", &role("item", "sh, programs/caller")),
         ("bundle/roles/sleeper.md", &role("none", "sleep, \"3600\"")),

@@ -16,7 +16,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use serde::Serialize;
 use tokio::time::sleep;
 
-use super::{SampleSpread, quantile, recorder};
+use super::{SampleSpread, install_metrics_recorder, quantile};
 use crate::boot::random;
 use fleet::{BenchFleet, PropagationSample};
 use plain::PlainConnections;
@@ -70,7 +70,7 @@ pub struct GossipLatency {
 
 /// Runs `bench gossip` with `nodes` nodes and `n` outcomes.
 pub async fn gossip(dir: &Path, nodes: usize, n: usize) -> Result<GossipLatency, UserError> {
-    let counts = recorder();
+    let counts = install_metrics_recorder();
     let counts = counts
         .ok_or_else(|| UserError::new(&codes::DEFECT, "another metrics recorder is already installed"))?;
     let mut fleet = Box::pin(BenchFleet::start(dir, nodes, nodes + 2 * n)).await?;

@@ -85,7 +85,7 @@ async fn measure_in_child(program: &Path, dir: &Path, agents: usize) -> Result<f
 
 /// Runs a job with one agent whose model never responds and many that wait for its slot. Returns this process's memory
 /// growth in bytes.
-pub async fn parked(dir: &Path, agents: usize) -> Result<f64, UserError> {
+pub async fn measure_parked(dir: &Path, agents: usize) -> Result<f64, UserError> {
     let rig = BenchRig::with_documents(dir, "idle", agents).await?;
     // Run a small job first, so that the supervision tree's one-time allocations are not measured.
     let mut warm = rig.node.submit(noop_job(8, 8)?).await?;

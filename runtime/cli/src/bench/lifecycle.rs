@@ -10,7 +10,9 @@ use serde::Serialize;
 
 use super::floor::Batches;
 use super::process::cpu_seconds;
-use super::{BenchOptions, BenchRig, SampleSpread, noop_job, quantile, recorder, scraped_value};
+use super::{
+    BenchOptions, BenchRig, SampleSpread, install_metrics_recorder, noop_job, quantile, scraped_value,
+};
 
 /// The cost of one job.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -47,7 +49,7 @@ struct LifecycleSample {
 
 /// Runs `bench lifecycle`.
 pub async fn lifecycle(options: &BenchOptions) -> Result<LifecycleCost, UserError> {
-    let counts = recorder();
+    let counts = install_metrics_recorder();
     let rig = BenchRig::start(&options.dir, "lifecycle").await?;
     let mut measured = Vec::new();
     let mut per_commit = 1.0;

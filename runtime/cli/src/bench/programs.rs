@@ -60,8 +60,8 @@ const FILES: [(&str, &str); 2] = [
 /// Runs `bench programs`.
 pub async fn programs(options: &BenchOptions) -> Result<ProgramsCost, UserError> {
     let rig = BenchRig::start(&options.dir, "programs").await?;
-    let spec = job(&rig, options)?;
-    let host = Arc::new(bundles::host(&rig.dir.join("confined")));
+    let spec = job_spec(&rig, options)?;
+    let host = Arc::new(bundles::program_host(&rig.dir.join("confined")));
     let mut measured = Vec::new();
     // The first repetition is a warm-up.
     for _ in 0..=options.repetitions {
@@ -119,7 +119,7 @@ async fn run_repetition(
     })
 }
 
-fn job(rig: &BenchRig, options: &BenchOptions) -> Result<JobSpec, UserError> {
+fn job_spec(rig: &BenchRig, options: &BenchOptions) -> Result<JobSpec, UserError> {
     let bundle = rig.dir.join("bundle");
     write_tree(&bundle, &FILES)?;
     let items: Vec<String> = (0..options.n).map(item).collect();

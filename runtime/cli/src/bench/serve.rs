@@ -75,8 +75,8 @@ pub struct ServeCost {
 /// Runs `bench serve`.
 pub async fn serve(options: &ServeOptions) -> Result<ServeCost, UserError> {
     let pair = Box::pin(HostPair::start(options)).await?;
-    let agents = Box::pin(jobs::agents(&pair, options)).await?;
-    let tasks = Box::pin(jobs::tasks(&pair, options)).await?;
+    let agents = Box::pin(jobs::measure_agents(&pair, options)).await?;
+    let tasks = Box::pin(jobs::measure_tasks(&pair, options)).await?;
     pair.stop().await?;
     // Start a fresh daemon and node, because the remaining benchmarks measure only the daemon, including its
     // memory.
@@ -148,7 +148,7 @@ impl HostPair {
     }
 
     /// Returns the path by which a job on `host` refers to its documents.
-    fn documents(&self, host: BenchHost) -> PathBuf {
+    fn documents_path(&self, host: BenchHost) -> PathBuf {
         match host {
             BenchHost::Daemon => PathBuf::from(DOCUMENTS),
             BenchHost::Embedded => self.folder.path().join(DOCUMENTS),
@@ -170,7 +170,7 @@ impl HostPair {
     }
 
     /// Waits until the query tables of all jobs are written, since that is part of the jobs' cost.
-    async fn settle(&self, host: BenchHost) -> Result<(), UserError> {
+    async fn wait_for_query_tables(&self, host: BenchHost) -> Result<(), UserError> {
         let newest = JobFilter {
             rows_max: 1,
             ..JobFilter::default()

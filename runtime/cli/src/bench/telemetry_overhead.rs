@@ -20,7 +20,7 @@ use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, Share
 use metrics_exporter_prometheus::{PrometheusHandle, PrometheusRecorder};
 use serde::Serialize;
 
-use super::agents::{CALLS, jobs as agent_jobs, models};
+use super::agents::{CALLS, job_specs as agent_jobs, models_config};
 use super::chat::ChatServer;
 use super::interleave::{RoundTimings, RunTimings, measure_interleaved, time_concurrently};
 use super::process::cpu_seconds;
@@ -59,10 +59,10 @@ pub struct TelemetryCost {
 }
 
 /// Runs `bench watched`.
-pub async fn watched(options: &BenchOptions, agents: usize) -> Result<TelemetryCost, UserError> {
+pub async fn measure_telemetry(options: &BenchOptions, agents: usize) -> Result<TelemetryCost, UserError> {
     let server = ChatServer::start(CALLS).await?;
-    let plain = MeasuredNode::start(options, "plain", models(&server, agents)).await?;
-    let mut told = MeasuredNode::start(options, "told", models(&server, agents)).await?;
+    let plain = MeasuredNode::start(options, "plain", models_config(&server, agents)).await?;
+    let mut told = MeasuredNode::start(options, "told", models_config(&server, agents)).await?;
     let collector = ChatServer::start_on_thread(0).await?;
     told.telemetry = Some(BenchTelemetry::install(&told.rig, collector)?);
     let places = [&told, &plain];

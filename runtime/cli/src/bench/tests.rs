@@ -66,7 +66,7 @@ async fn small_benches_run_and_clean_up() {
     // That a model is asked has a frame of its own. The record of a step shares one with the reservation of the next; a handful
     // begins and ends a job.
     assert!(steps.frames_per_step < 2.5, "{steps:?}");
-    parked(dir.path(), 500)
+    measure_parked(dir.path(), 500)
         .await
         .expect("all but one wait, and are cancelled");
     assert_eq!(

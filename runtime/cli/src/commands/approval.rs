@@ -85,15 +85,15 @@ pub(super) fn perform(
                 set.iter().try_for_each(|set| set.apply(&mut arguments))?;
                 Ok(edit::approval_verdict(&arguments, &view.arguments))
             };
-            answer(common, &id, verdict, console)
+            submit_verdict(common, &id, verdict, console)
         }
         ApprovalCommand::Deny { id, because } => {
-            answer(common, &id, |_| Ok(ApprovalVerdict::Deny(because)), console)
+            submit_verdict(common, &id, |_| Ok(ApprovalVerdict::Deny(because)), console)
         }
     }
 }
 
-fn answer(
+fn submit_verdict(
     common: &GlobalOptions,
     id: &str,
     verdict: impl FnOnce(&CallView) -> Result<ApprovalVerdict, UserError>,
@@ -135,8 +135,8 @@ fn print_list(calls: &[CallView], console: &mut Console) -> Result<u8, CommandFa
             approval.approval_id.to_string(),
             row.job_id.to_string(),
             row.state.to_string(),
-            view::call::tally(approval),
-            display::moment(approval.terms.expires_at),
+            view::call::approval_count_label(approval),
+            display::timestamp(approval.terms.expires_at),
             escape::line(&row.tool),
             escape::preview(&view.arguments, calls::ARGUMENTS_CHARS_MAX),
         ]);

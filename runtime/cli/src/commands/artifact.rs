@@ -36,7 +36,7 @@ pub(super) fn perform(
 ) -> Result<u8, CommandFailure> {
     let setting = common.load_settings(None)?;
     blocking::block_on(async {
-        let found = connect::jobs(&setting).await?;
+        let found = connect::job_reads(&setting).await?;
         let jobs = &*found;
         match command {
             ArtifactCommand::List { job } => list(jobs, &job, console).await,
@@ -49,7 +49,7 @@ pub(super) fn perform(
                 show((jobs, maker), select_version(&versions, version)?, console).await
             }
             ArtifactCommand::Follow { job, after } => {
-                let job_id = prefix::job(jobs, &job).await?;
+                let job_id = prefix::resolve_job(jobs, &job).await?;
                 follow((jobs, job_id), after, console).await
             }
             ArtifactCommand::Diff {
@@ -184,10 +184,10 @@ async fn find_versions(
     job: &str,
     artifact: &str,
 ) -> Result<(JobId, Vec<ArtifactRow>), CommandFailure> {
-    let job_id = prefix::job(jobs, job).await?;
+    let job_id = prefix::resolve_job(jobs, job).await?;
     let all = all_versions(jobs, job_id).await?;
     let rows: Vec<ArtifactRow> = all.iter().map(|held| held.row.clone()).collect();
-    let versions = prefix::artifact(&rows, artifact)?;
+    let versions = prefix::resolve_artifact(&rows, artifact)?;
     let owner = versions[0].version.owner;
     let first = all.iter().find(|held| held.row.version.owner == owner);
     let maker = first.and_then(|held| held.reused_from).unwrap_or(job_id);
@@ -195,7 +195,7 @@ async fn find_versions(
 }
 
 async fn list(jobs: &dyn JobReads, job: &str, console: &mut Console) -> Result<u8, CommandFailure> {
-    let versions = all_versions(jobs, prefix::job(jobs, job).await?).await?;
+    let versions = all_versions(jobs, prefix::resolve_job(jobs, job).await?).await?;
     if console.is_json() {
         let rows: Vec<Value> = versions.iter().map(ListedVersion::to_json).collect();
         console.document(&legacy_fields::with_legacy_fields(json!({ "artifacts": rows })))?;
@@ -255,7 +255,7 @@ fn print_rejections(held: &ListedVersion, console: &mut Console) -> Result<(), C
             "{} version {}{item} was rejected: {}",
             version.name,
             version.version,
-            display::shortened(&because.join("; "), 400)
+            display::shorten(&because.join("; "), 400)
         ))?;
     }
     Ok(())
@@ -299,13 +299,13 @@ async fn print_posted(
     let cursor = posted.cursor.to_string();
     let version = &posted.version;
     if console.is_json() {
-        let body = body_value(&jobs.body(job_id, version.body).await?);
+        let body = body_to_json(&jobs.body(job_id, version.body).await?);
         return console.object(&json!({ "cursor": cursor, "version": version, "item": item, "body": body }));
     }
     let item = item.map_or_else(String::new, |item| {
         format!(" of {}", display::sanitize_line(&item))
     });
-    let bytes = display::counted(version.bytes, "byte");
+    let bytes = display::count_with_noun(version.bytes, "byte");
     let change = version.change.as_ref();
     let is_proposal = change.is_some_and(|change| change.by == version.owner);
     let what = if is_proposal { "proposed " } else { "" };
@@ -362,7 +362,7 @@ async fn show(
     let is_exact = row.version.contract == extracted_text::CONTRACT;
     if console.is_json() {
         let text = || String::from_utf8_lossy(body.bytes()).into();
-        let body = if is_exact { text() } else { body_value(&body) };
+        let body = if is_exact { text() } else { body_to_json(&body) };
         console.document(&legacy_fields::with_legacy_fields(
             json!({ "artifact": row, "body": body }),
         ))?;
@@ -375,7 +375,7 @@ async fn show(
 }
 
 /// Parses a blob as JSON, falling back to a string.
-fn body_value(body: &Blob) -> Value {
+fn body_to_json(body: &Blob) -> Value {
     serde_json::from_slice(body.bytes())
         .unwrap_or_else(|_| String::from_utf8_lossy(body.bytes()).into_owned().into())
 }

@@ -43,7 +43,7 @@ pub(super) fn list(
         let tenant = entry.tenant.as_ref();
         table.add_row([
             entry.number.to_string(),
-            display::moment(entry.at),
+            display::timestamp(entry.at),
             tenant.map_or_else(|| "all".to_owned(), ToString::to_string),
             display::sanitize_line(&entry.by).into_owned(),
             display::sanitize_line(&entry.command).into_owned(),
@@ -63,27 +63,27 @@ pub(super) fn verify(
 ) -> Result<u8, CommandFailure> {
     let setting = common.load_settings(None)?;
     blocking::block_on(async {
-        let jobs = connect::jobs(&setting).await?;
+        let jobs = connect::job_reads(&setting).await?;
         let job_id = match job {
-            Some(beginning) => Some(prefix::job(&*jobs, beginning).await?),
+            Some(beginning) => Some(prefix::resolve_job(&*jobs, beginning).await?),
             None => None,
         };
         let mut report = jobs.verify(job_id).await?;
         if job_id.is_none() && connect::daemon_services(&setting, None).await?.is_none() {
-            report.trail = boot::verify_trail(&setting.config)?;
+            report.trail = boot::verify_audit_log(&setting.config)?;
         }
         if console.is_json() {
             console.document(&report)?;
         } else {
             console.line(format!(
                 "{} in {}, {} and {} checked",
-                display::counted(report.frames, "frame"),
-                display::counted(report.jobs, "job"),
-                display::counted(report.events, "event"),
-                display::counted(report.blobs, "body").replace("bodys", "bodies"),
+                display::count_with_noun(report.frames, "frame"),
+                display::count_with_noun(report.jobs, "job"),
+                display::count_with_noun(report.events, "event"),
+                display::count_with_noun(report.blobs, "body").replace("bodys", "bodies"),
             ))?;
             if let Some(trail) = &report.trail {
-                let entries = display::counted(trail.entries, "entry").replace("entrys", "entries");
+                let entries = display::count_with_noun(trail.entries, "entry").replace("entrys", "entries");
                 let head = trail
                     .head
                     .map_or_else(String::new, |head| format!(", head {head}"));
@@ -98,14 +98,14 @@ pub(super) fn verify(
         match report.flaws.first() {
             None if trail_flaws.is_empty() => Ok(0),
             None => {
-                let count = display::counted(trail_flaws.len() as u64, "error");
+                let count = display::count_with_noun(trail_flaws.len() as u64, "error");
                 let message = format!("{count} in the audit log, first: {}", trail_flaws[0]);
                 Err(UserError::new(&codes::DATA_CORRUPT, message).into())
             }
             Some(error) => {
                 let message = format!(
                     "{}, first: job {} frame {}: {}",
-                    display::counted(report.flaws.len() as u64, "error"),
+                    display::count_with_noun(report.flaws.len() as u64, "error"),
                     error.job_id,
                     error.seq,
                     error.detail

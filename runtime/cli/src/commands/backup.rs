@@ -93,7 +93,7 @@ pub(super) fn backup(
         "backed up {} to {} and verified it: {}, {}",
         display::sanitize_line(&written.manifest.data_dir),
         display::sanitize_line(&file),
-        display::counted(written.manifest.jobs, "job"),
+        display::count_with_noun(written.manifest.jobs, "job"),
         display::bytes(written.bytes)
     ))?;
     for (what, names) in [
@@ -214,8 +214,8 @@ fn print_report(
     console.line(format!(
         "verified {}: {}, backed up at {} UTC by version {}",
         display::sanitize_line(&report.file),
-        display::counted(report.backup.jobs, "job"),
-        display::moment(report.backup.created_at),
+        display::count_with_noun(report.backup.jobs, "job"),
+        display::timestamp(report.backup.created_at),
         display::sanitize_line(&report.backup.version)
     ))?;
     let verb = if report.restored {
@@ -227,7 +227,7 @@ fn print_report(
         let lines = report::rollback_lines(rollback, &setting.call);
         if !lines.is_empty() {
             console.line(format!("{verb}:"))?;
-        } else if report::is_complete(rollback) {
+        } else if report::is_fully_compared(rollback) {
             console.line(format!("{verb} no jobs, keys, holds or revocations"))?;
         }
         lines.iter().try_for_each(|line| console.line(line))?;

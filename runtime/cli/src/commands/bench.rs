@@ -36,7 +36,7 @@ pub(super) fn perform(
     match command {
         BenchCommand::Knowledge(arguments) => Err(lab::exec(common, &setting.config, arguments).into()),
         BenchCommand::Fanout(arguments) => {
-            let options = options(arguments, DEFAULT_PARALLEL_TASKS);
+            let options = options_from_arguments(arguments, DEFAULT_PARALLEL_TASKS);
             print_results(&run_bench(bench::fanout(&options))?, console)
         }
         BenchCommand::Chain {
@@ -57,11 +57,11 @@ pub(super) fn perform(
             print_results(&run_bench(bench::agents(&options))?, console)
         }
         BenchCommand::Lifecycle(arguments) => {
-            let options = options(arguments, DEFAULT_PARALLEL_JOBS);
+            let options = options_from_arguments(arguments, DEFAULT_PARALLEL_JOBS);
             print_results(&run_bench(bench::lifecycle(&options))?, console)
         }
         BenchCommand::Programs(arguments) => {
-            let options = options(arguments, DEFAULT_PARALLEL_TASKS);
+            let options = options_from_arguments(arguments, DEFAULT_PARALLEL_TASKS);
             print_results(&run_bench(bench::programs(&options))?, console)
         }
         BenchCommand::Daemon(arguments) => {
@@ -76,7 +76,7 @@ pub(super) fn perform(
         }
         BenchCommand::Serve(arguments) => {
             let options = ServeOptions {
-                common: options(&arguments.common, DEFAULT_PARALLEL_TASKS),
+                common: options_from_arguments(&arguments.common, DEFAULT_PARALLEL_TASKS),
                 program: current_executable()?,
                 agents: arguments.agents as usize,
                 watchers: arguments.watchers as usize,
@@ -88,8 +88,11 @@ pub(super) fn perform(
             print_results(&run_bench(until_signal(effects(arguments)))?, console)
         }
         BenchCommand::Watched { common, agents } => {
-            let options = options(common, DEFAULT_PARALLEL_TASKS);
-            print_results(&run_bench(bench::watched(&options, *agents as usize))?, console)
+            let options = options_from_arguments(common, DEFAULT_PARALLEL_TASKS);
+            print_results(
+                &run_bench(bench::measure_telemetry(&options, *agents as usize))?,
+                console,
+            )
         }
         BenchCommand::Gossip { nodes, n, dir } => {
             let dir = dir_or_current(dir.as_deref());
@@ -132,7 +135,7 @@ async fn until_signal<T>(work: impl Future<Output = Result<T, UserError>>) -> Re
     }
 }
 
-fn options(arguments: &BenchArguments, at_once: u32) -> BenchOptions {
+fn options_from_arguments(arguments: &BenchArguments, at_once: u32) -> BenchOptions {
     let parallel = arguments.parallel.unwrap_or(at_once);
     bench_options(
         [arguments.n, arguments.repetitions, parallel],
@@ -178,7 +181,7 @@ fn idle(agents: &[u32], here: bool, dir: Option<&Path>, console: &mut Console) -
     };
     let dir = dir_or_current(dir);
     if here {
-        console.line(run_bench(bench::parked(&dir, counts[0]))?)?;
+        console.line(run_bench(bench::measure_parked(&dir, counts[0]))?)?;
         return Ok(0);
     }
     print_results(

@@ -8,7 +8,7 @@ use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::is_name;
-use anthill_contracts::job::bundle::{Bundle, BundleRef, CheckSpec, RoleRunner, RoleSpec, role_of_tool};
+use anthill_contracts::job::bundle::{Bundle, BundleRef, CheckSpec, RoleRunner, RoleSpec, tool_role_name};
 use anthill_contracts::ports::program::Program;
 use anthill_contracts::ports::services::BundleRow;
 use anthill_contracts::ports::store::{JobFilter, Store, StoreError};
@@ -59,12 +59,12 @@ fn check(dir: &Path, call: &CliInvocation, console: &mut Console) -> Result<u8, 
     } = bundles::read(dir)?;
     flaws.extend(check_errors);
     let checked = policy::check_bundle(&bundle);
-    flaws.extend(checked.err().map(|problem| file_violation(POLICY, problem)));
+    flaws.extend(checked.err().map(|problem| file_diagnostic(POLICY, problem)));
     warnings.extend(policy_warnings(&bundle));
     // Evals are jobs, so they can be loaded only if the roles are valid.
     if flaws.is_empty() && dir.join(MANIFEST).is_file() && dir.join(evals::FOLDER).is_dir() {
         let problem = evals::load_evals(dir, dir, None).err();
-        flaws.extend(problem.map(|problem| file_violation(evals::FOLDER, problem)));
+        flaws.extend(problem.map(|problem| file_diagnostic(evals::FOLDER, problem)));
     }
     if console.is_json() {
         console.document(&json!({ "bundle": bundle.name, "flaws": flaws, "warnings": warnings }))?;
@@ -77,7 +77,7 @@ fn check(dir: &Path, call: &CliInvocation, console: &mut Console) -> Result<u8, 
         }
     }
     if !flaws.is_empty() {
-        let count = display::counted(flaws.len() as u64, "error");
+        let count = display::count_with_noun(flaws.len() as u64, "error");
         let message = format!("the bundle `{}` has {count}", dir.display());
         return Err(UserError::new(&codes::BUNDLE_INVALID, message).into());
     }
@@ -87,11 +87,11 @@ fn check(dir: &Path, call: &CliInvocation, console: &mut Console) -> Result<u8, 
             .values()
             .filter(|role| !role.is_tool_wrapper())
             .count();
-        let roles = display::counted(roles as u64, "role");
-        let plans = display::counted(bundle.plans.len() as u64, "plan");
+        let roles = display::count_with_noun(roles as u64, "role");
+        let plans = display::count_with_noun(bundle.plans.len() as u64, "plan");
         let tools = match bundle.tools.len() {
             0 => String::new(),
-            tools => format!(", {}", display::counted(tools as u64, "tool")),
+            tools => format!(", {}", display::count_with_noun(tools as u64, "tool")),
         };
         console.line(format!("`{}` is valid: {roles}, {plans}{tools}", bundle.name))?;
         let has_default = bundle.plans.contains_key(&bundle.usual_plan.one);
@@ -105,7 +105,7 @@ fn check(dir: &Path, call: &CliInvocation, console: &mut Console) -> Result<u8, 
 }
 
 /// Converts an error to a diagnostic for a whole file.
-fn file_violation(file: &str, problem: UserError) -> BundleDiagnostic {
+fn file_diagnostic(file: &str, problem: UserError) -> BundleDiagnostic {
     BundleDiagnostic {
         file: file.to_owned(),
         line: 0,
@@ -167,7 +167,7 @@ struct BundleWithGrants<'a> {
 
 /// Prints a bundle's roles, tools, grants and plans.
 fn show(bundle: &Bundle, console: &mut Console) -> Result<u8, CommandFailure> {
-    let given = grants::in_bundle(bundle);
+    let given = grants::collect_grants(bundle);
     if console.is_json() {
         console.document(&BundleWithGrants { bundle, given })?;
         return Ok(0);
@@ -228,7 +228,7 @@ fn roles_table(bundle: &Bundle) -> Table {
 fn tools_table(bundle: &Bundle) -> Table {
     let mut table = tables::table(["TOOL", "IMPLEMENTATION", "OUTPUT", "DESCRIPTION"]);
     for (name, tool) in &bundle.tools {
-        let makes = bundle.role(&role_of_tool(name)).map(|role| role.output.clone());
+        let makes = bundle.role(&tool_role_name(name)).map(|role| role.output.clone());
         let makes = makes.unwrap_or_default();
         let named = format!("{name} {}", tool.version).trim_end().to_owned();
         let first_line = tool.description.trim_start().lines().next().unwrap_or_default();
@@ -282,7 +282,7 @@ fn describe_implementation(run: &ToolRun) -> String {
 fn describe_runner(role: &RoleSpec) -> String {
     match &role.run {
         RoleRunner::Model if role.models.is_empty() => "a model".to_owned(),
-        RoleRunner::Model => display::either(&role.models),
+        RoleRunner::Model => display::join_with_or(&role.models),
         RoleRunner::Native(name) => format!("`{name}` (built-in)"),
         RoleRunner::Program(program) => command_line(program),
         RoleRunner::Worker(worker) => match &worker.version {

@@ -23,26 +23,26 @@ pub(super) fn list(
     state: Option<CallState>,
     keep: impl Fn(&CallRow) -> bool,
 ) -> Result<Vec<CallView>, CommandFailure> {
-    list_in(&common.load_settings(None)?, job, state, keep)
+    list_with_context(&common.load_settings(None)?, job, state, keep)
 }
 
-pub(super) fn list_in(
+pub(super) fn list_with_context(
     setting: &CommandContext,
     job: Option<&str>,
     state: Option<CallState>,
     keep: impl Fn(&CallRow) -> bool,
 ) -> Result<Vec<CallView>, CommandFailure> {
     blocking::block_on(async {
-        let jobs = connect::jobs(setting).await?;
+        let jobs = connect::job_reads(setting).await?;
         let job_id = match job {
-            Some(job) => Some(prefix::job(&*jobs, job).await?),
+            Some(job) => Some(prefix::resolve_job(&*jobs, job).await?),
             None => None,
         };
         let filter = CallFilter {
             state,
             ..ledger::all_calls_filter(job_id)
         };
-        Ok(ledger::read(&*jobs, filter, keep).await?)
+        Ok(ledger::read_calls(&*jobs, filter, keep).await?)
     })
 }
 
@@ -55,13 +55,13 @@ pub(super) fn show(
 ) -> Result<u8, CommandFailure> {
     let setting = common.load_settings(None)?;
     blocking::block_on(async {
-        let jobs = connect::jobs(&setting).await?;
-        let view = prefix::call(&*jobs, id, kind).await?;
+        let jobs = connect::job_reads(&setting).await?;
+        let view = prefix::resolve_call(&*jobs, id, kind).await?;
         if console.is_json() {
             return console.document(&view).map(|()| 0);
         }
         let row = &view.row;
-        let call = common.invocation_for_job(row.job_id, &connect::record_dir(&setting));
+        let call = common.invocation_for_job(row.job_id, &connect::output_record_dir(&setting));
         let job = jobs.show(row.job_id).await?.row;
         let expires_at = row.approval.as_ref().map(|approval| approval.terms.expires_at);
         let mut next = LabelledLines::default();
@@ -69,9 +69,9 @@ pub(super) fn show(
             let resume = call.command(&format!("job resume {}", row.job_id));
             next.add("next", [format!("the request has expired: {resume}")]);
         } else {
-            next.add("next", view::call::answers(row, &call));
+            next.add("next", view::call::answer_commands(row, &call));
         }
-        let sheet = view::call::sheet(&view, &job).into_iter();
+        let sheet = view::call::detail_lines(&view, &job).into_iter();
         for line in sheet.chain(next.lines(view::call::LABEL_WIDTH)) {
             console.line(line)?;
         }
@@ -91,8 +91,8 @@ pub(super) fn answer(
     let setting = common.load_settings(None)?;
     let audience = Audience::of(console, common.quiet);
     blocking::block_on_all_cores(async {
-        let jobs = connect::jobs(&setting).await?;
-        let view = prefix::call(&*jobs, id, kind).await?;
+        let jobs = connect::job_reads(&setting).await?;
+        let view = prefix::resolve_call(&*jobs, id, kind).await?;
         let answer = answer_to(&view)?;
         let job_id = view.row.job_id;
         let has_ended = jobs.show(job_id).await?.row.status.is_terminal();

@@ -93,7 +93,7 @@ fn turn_job_spec(arguments: &ChatArguments) -> Result<JobSpec, UserError> {
             "no conversation has this `--key`: name an AGENT to start one",
         )
     })?;
-    let mut spec = job_file::load_or_make(
+    let mut spec = job_file::load_or_build(
         Some(agent),
         JobFlags {
             inputs: arguments.inputs.clone(),
@@ -118,7 +118,7 @@ fn is_job_file(agent: &Path) -> bool {
 }
 
 /// Returns the tenant that an agent's job file names, even if the job is incomplete.
-fn tenant_of(agent: Option<&Path>) -> Result<Option<TenantId>, UserError> {
+fn job_file_tenant(agent: Option<&Path>) -> Result<Option<TenantId>, UserError> {
     let file = match agent {
         Some(agent) if is_job_file(agent) => Some(agent.to_owned()),
         Some(agent) => ["job.toml", "job.json"]
@@ -147,7 +147,7 @@ pub(super) fn chat(
         || arguments.model.is_some()
         || !arguments.inputs.is_empty()
         || !arguments.budget.is_empty();
-    let tenant = tenant_of(arguments.agent.as_deref())?;
+    let tenant = job_file_tenant(arguments.agent.as_deref())?;
     let budget = job_file::raised_limits(&arguments.budget)?.unwrap_or_default();
     let key = if let Some(key) = arguments.key {
         key
@@ -161,7 +161,7 @@ pub(super) fn chat(
         let mut hosted = None;
         let outcome = Box::pin(async {
             super::mcp::connect_or_host(&setting, None, &mut hosted).await?;
-            let daemon = connect::client(&setting)
+            let daemon = connect::daemon_client(&setting)
                 .await?
                 .zip(JobBackend::with_daemon(&setting).await?);
             let (client, backend) =
@@ -183,7 +183,7 @@ pub(super) fn chat(
                 last_sent: None,
             };
             chat.catch_up().await?;
-            let settings = chat.settings(&setting, spec, arguments.user).await?;
+            let settings = chat.new_conversation_settings(&setting, spec, arguments.user).await?;
             if settings.is_none() && has_settings {
                 notices::notice(
                     "this conversation keeps its stored agent, model, inputs and budget; to change them, choose another `--key`",
@@ -241,7 +241,7 @@ fn rejection_reason(text: &str) -> Option<&'static str> {
 }
 
 /// In a terminal, appends the lines that arrived together with `text`, as in a paste.
-async fn with_pasted(mut text: String, lines: &mut Receiver<String>) -> String {
+async fn append_pasted_lines(mut text: String, lines: &mut Receiver<String>) -> String {
     while is_interactive()
         && let Ok(Some(line)) = tokio::time::timeout(Duration::from_millis(50), lines.recv()).await
     {
@@ -276,7 +276,7 @@ impl ChatSession<'_> {
     }
 
     /// Returns the settings of a new conversation. An existing one keeps its own.
-    async fn settings(
+    async fn new_conversation_settings(
         &self,
         setting: &CommandContext,
         spec: Result<JobSpec, UserError>,
@@ -284,7 +284,7 @@ impl ChatSession<'_> {
     ) -> Result<Option<ConversationSettings>, UserError> {
         if self.seq == 0 {
             let spec = spec?;
-            let roles = bundles::of_job(&spec)?;
+            let roles = bundles::roles_for_job(&spec)?;
             let job = self
                 .backend
                 .prepare_spec(spec, roles.bundle(), &setting.config.data.dir)
@@ -323,7 +323,7 @@ impl ChatSession<'_> {
                     ConversationUpdate::Entry(entry) => self.handle_entry(&entry, true)?,
                     ConversationUpdate::Text(to, change) => {
                         self.expects_text = false;
-                        if self.is_live(to) {
+                        if self.is_streamed(to) {
                             self.screen.apply_change(&change)?;
                         }
                     }
@@ -331,11 +331,11 @@ impl ChatSession<'_> {
                 () = tokio::time::sleep(TEXT_TIMEOUT), if self.expects_text => self.expects_text = false,
                 line = lines.recv(), if is_ready => {
                     let Some(line) = line else { break };
-                    self.screen.echoed_enter();
-                    self.handle_input(with_pasted(line, &mut lines).await, &mut settings).await?;
+                    self.screen.record_enter_echo();
+                    self.handle_input(append_pasted_lines(line, &mut lines).await, &mut settings).await?;
                 }
                 () = signals.next_stop() => {
-                    self.screen.echoed_interrupt();
+                    self.screen.record_interrupt_echo();
                     let current = self.pending.first().copied();
                     // Exit if there is no turn to stop. With piped input, also exit if the current turn
                     // belongs to another client.
@@ -355,7 +355,7 @@ impl ChatSession<'_> {
     }
 
     /// Whether the reply to message `to` is streamed to the terminal.
-    fn is_live(&self, to: u64) -> bool {
+    fn is_streamed(&self, to: u64) -> bool {
         std::io::stdout().is_terminal()
             && !self.console.is_json()
             && (is_interactive() || self.last_sent == Some(to))
@@ -393,7 +393,7 @@ impl ChatSession<'_> {
 
     /// Discards pending input, so that text typed before a question cannot answer it.
     async fn discard_input(&mut self, lines: &mut Receiver<String>) -> Result<(), CommandFailure> {
-        let typed = with_pasted(String::new(), lines).await;
+        let typed = append_pasted_lines(String::new(), lines).await;
         tcflush(std::io::stdin(), QueueSelector::IFlush).map_err(std::io::Error::from)?;
         for line in typed.lines().filter(|line| !line.is_empty()) {
             self.screen
@@ -468,7 +468,7 @@ impl ChatSession<'_> {
                 detail,
             } => {
                 self.paused = Some((*job_id, detail.clone()));
-                self.expects_text = self.pending.first().is_some_and(|to| self.is_live(*to));
+                self.expects_text = self.pending.first().is_some_and(|to| self.is_streamed(*to));
             }
             ConversationEvent::Waiting { detail, .. } => remark = format!("[waiting: {detail}]"),
             ConversationEvent::Resumed => self.prompted_approval = None,
@@ -489,7 +489,7 @@ impl ChatSession<'_> {
     }
 
     fn show_reply(&mut self, to: u64, end: &TurnEnd) -> Result<(), CommandFailure> {
-        let is_live = self.is_live(to);
+        let is_live = self.is_streamed(to);
         if is_live {
             self.screen.finish(end.shown())?;
         } else {

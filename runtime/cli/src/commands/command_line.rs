@@ -124,7 +124,7 @@ fn parse_matches(
     reject_unused_server(&matches)?;
     let mut common = GlobalOptions::from_arg_matches(&matches)?;
     common.program = program;
-    common.asks_server = is_server_typed(&matches);
+    common.asks_server = has_server_flag(&matches);
     if common.server.as_deref() == Some("") {
         // A bare `--server` has no address, so it does not override the variable.
         let variable = config::environment().remove("ANTHILL_SERVER");
@@ -135,7 +135,7 @@ fn parse_matches(
     Ok((common, matches))
 }
 
-fn is_server_typed(matches: &ArgMatches) -> bool {
+fn has_server_flag(matches: &ArgMatches) -> bool {
     matches.value_source("server") == Some(ValueSource::CommandLine)
 }
 
@@ -148,7 +148,7 @@ fn reject_unused_server(matches: &ArgMatches) -> Result<(), clap::Error> {
     };
     let words = below.subcommand_name().map(|verb| format!("{name} {verb}"));
     let words = words.as_deref().unwrap_or(name);
-    if !is_server_typed(matches) || name == "doctor" || invocation::takes_server(words) {
+    if !has_server_flag(matches) || name == "doctor" || invocation::takes_server(words) {
         return Ok(());
     }
     let remedy = match name {

@@ -102,10 +102,10 @@ fn print_summary(
             node.calls
         ))?;
     }
-    let paid = display::counted(counts.refunds.values().sum(), "refund");
-    let orders = display::counted(counts.refunds.len() as u64, "order");
+    let paid = display::count_with_noun(counts.refunds.values().sum(), "refund");
+    let orders = display::count_with_noun(counts.refunds.len() as u64, "order");
     console.line(format!("Counted by the shop: {paid} paid, for {orders}"))?;
-    let dir = invocation::path(&arguments.dir);
+    let dir = invocation::quote_path(&arguments.dir);
     let command = common
         .invocation()
         .command(&format!("run {dir} --input YOUR_TICKETS --model anthropic/MODEL"));

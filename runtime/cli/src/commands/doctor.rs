@@ -110,14 +110,14 @@ pub(super) fn doctor(
     let config = &setting.config;
     let clock = boot::clock();
     let mut checks = vec![
-        configuration(common),
-        system_clock(&*clock),
-        open_file_limit(),
-        sandbox(anthill_programs::enforcement()),
-        host_lists(anthill_programs::check_host_lists()),
-        workspaces(),
+        configuration_check(common),
+        clock_check(&*clock),
+        open_files_check(),
+        sandbox_check(anthill_programs::enforcement()),
+        host_lists_check(anthill_programs::check_host_lists()),
+        workspaces_check(),
     ];
-    checks.extend(memory());
+    checks.extend(memory_check());
     let noexec = anthill_daemon::bundles::noexec_warnings(&config.data.dir).into_iter();
     checks.extend(noexec.map(|warning| DoctorCheck::new("mounts", DoctorVerdict::Warning, warning)));
     checks.extend(data_dir_checks(config, &setting.call, &clock));
@@ -125,14 +125,18 @@ pub(super) fn doctor(
     checks.extend(shared_entries_check(config));
     let ignored = config.telemetry.traces.options.warnings.iter();
     checks.extend(ignored.map(|warning| DoctorCheck::new("traces", DoctorVerdict::Warning, warning)));
-    checks.extend(providers(config, &clock));
-    checks.extend(StaticModelSource::from_config(config).as_ref().map(static_model));
+    checks.extend(provider_checks(config, &clock));
+    checks.extend(
+        StaticModelSource::from_config(config)
+            .as_ref()
+            .map(static_model_check),
+    );
     if let Some(model) = &arguments.model {
         checks.extend(model::probe(config, model)?);
     }
     let mut listings = Vec::new();
     for path in &arguments.inputs {
-        let (check, listing) = input(path, config);
+        let (check, listing) = input_check(path, config);
         checks.push(check);
         listings.extend(listing);
     }
@@ -162,7 +166,7 @@ fn print_checks(
     }
     for listing in listings {
         for document in &listing.documents {
-            let bytes = display::counted(document.bytes, "byte");
+            let bytes = display::count_with_noun(document.bytes, "byte");
             console.line(format!(
                 "      read     {}  {bytes}",
                 display::sanitize_line(&document.path)
@@ -180,7 +184,7 @@ fn print_checks(
 }
 
 /// The configuration has already been loaded, so this only reports its source.
-fn configuration(common: &GlobalOptions) -> DoctorCheck {
+fn configuration_check(common: &GlobalOptions) -> DoctorCheck {
     let detail = match &common.config {
         Some(path) => format!("{} is valid", path.display()),
         None => "using defaults; no configuration file given".to_owned(),
@@ -188,7 +192,7 @@ fn configuration(common: &GlobalOptions) -> DoctorCheck {
     DoctorCheck::new("configuration", DoctorVerdict::Good, detail)
 }
 
-fn system_clock(clock: &dyn Clock) -> DoctorCheck {
+fn clock_check(clock: &dyn Clock) -> DoctorCheck {
     let now = clock.now();
     if now.0 < YEAR_2024_MS {
         let detail = format!(
@@ -199,12 +203,12 @@ fn system_clock(clock: &dyn Clock) -> DoctorCheck {
     DoctorCheck::new(
         "clock",
         DoctorVerdict::Good,
-        format!("{} UTC", display::moment(now)),
+        format!("{} UTC", display::timestamp(now)),
     )
 }
 
-fn open_file_limit() -> DoctorCheck {
-    if let Err(problem) = open_files::prepare() {
+fn open_files_check() -> DoctorCheck {
+    if let Err(problem) = open_files::raise_limit() {
         return DoctorCheck::failed("open files", problem);
     }
     let limit = getrlimit(Resource::Nofile).current;
@@ -219,7 +223,7 @@ fn open_file_limit() -> DoctorCheck {
 }
 
 /// Reports the isolation that this kernel provides for bundle programs.
-fn sandbox(holds: SandboxEnforcement) -> DoctorCheck {
+fn sandbox_check(holds: SandboxEnforcement) -> DoctorCheck {
     let parts = [
         (holds.files, "files not granted to them"),
         (holds.network, "the network"),
@@ -242,7 +246,7 @@ fn sandbox(holds: SandboxEnforcement) -> DoctorCheck {
 }
 
 /// Reports whether programs can be restricted to the hosts that they list.
-fn host_lists(checked: io::Result<()>) -> DoctorCheck {
+fn host_lists_check(checked: io::Result<()>) -> DoctorCheck {
     match checked {
         Ok(()) => DoctorCheck::new(
             "host lists",
@@ -255,7 +259,7 @@ fn host_lists(checked: io::Result<()>) -> DoctorCheck {
 
 /// Reports whether workspace commands can run at the project's own path and with their own loopback
 /// interface.
-fn workspaces() -> DoctorCheck {
+fn workspaces_check() -> DoctorCheck {
     match anthill_programs::check_views() {
         Ok(()) => DoctorCheck::new(
             "workspaces",
@@ -271,7 +275,7 @@ fn workspaces() -> DoctorCheck {
 }
 
 /// Reports the memory limit of the container or service, if there is one.
-fn memory() -> Option<DoctorCheck> {
+fn memory_check() -> Option<DoctorCheck> {
     let limit_mib = anthill_programs::memory_limit_mib()?;
     let detail =
         format!("limit is {limit_mib} MiB; the largest child process is killed before it is reached");
@@ -290,7 +294,7 @@ fn data_dir_checks(config: &Config, call: &CliInvocation, clock: &Arc<dyn Clock>
         );
         return vec![
             DoctorCheck::new("data directory", DoctorVerdict::Good, detail),
-            disk(&parent, clock),
+            disk_check(&parent, clock),
         ];
     }
     if anthill_store::NodeDirectory::is_marked(dir) {
@@ -301,7 +305,7 @@ fn data_dir_checks(config: &Config, call: &CliInvocation, clock: &Arc<dyn Clock>
         );
         return vec![
             DoctorCheck::new("data directory", DoctorVerdict::Good, detail),
-            disk(dir, clock),
+            disk_check(dir, clock),
         ];
     }
     let store = boot::check_formats(config).and_then(|()| boot::open_store(config, Arc::clone(clock)));
@@ -325,9 +329,9 @@ fn data_dir_checks(config: &Config, call: &CliInvocation, clock: &Arc<dyn Clock>
         Err(problem) => DoctorCheck::failed("data directory", problem),
     };
     let checks = [
-        (opened.verdict != DoctorVerdict::Failure).then(|| integrity(dir)),
-        fleet_credentials(dir, clock),
-        Some(disk(dir, clock)),
+        (opened.verdict != DoctorVerdict::Failure).then(|| integrity_check(dir)),
+        fleet_credentials_check(dir, clock),
+        Some(disk_check(dir, clock)),
     ];
     std::iter::once(opened)
         .chain(checks.into_iter().flatten())
@@ -335,7 +339,7 @@ fn data_dir_checks(config: &Config, call: &CliInvocation, clock: &Arc<dyn Clock>
 }
 
 /// Checks the store for corruption, which reads all of it.
-fn integrity(dir: &Path) -> DoctorCheck {
+fn integrity_check(dir: &Path) -> DoctorCheck {
     match anthill_store::check_integrity(dir) {
         Ok(()) => DoctorCheck::new(
             "integrity",
@@ -347,7 +351,7 @@ fn integrity(dir: &Path) -> DoctorCheck {
 }
 
 /// Reports fleet credentials that cannot be used.
-fn fleet_credentials(dir: &Path, clock: &Arc<dyn Clock>) -> Option<DoctorCheck> {
+fn fleet_credentials_check(dir: &Path, clock: &Arc<dyn Clock>) -> Option<DoctorCheck> {
     let opened = anthill_fleet::Credentials::open(&dir.join(anthill_fleet::FLEET_DIR), Arc::clone(clock));
     opened.err().map(|problem| DoctorCheck::failed("fleet", problem))
 }
@@ -373,7 +377,7 @@ fn existing_parent(dir: &Path) -> PathBuf {
 }
 
 /// Checks that files can be created in `dir`, and measures the sync latency.
-fn disk(dir: &Path, clock: &Arc<dyn Clock>) -> DoctorCheck {
+fn disk_check(dir: &Path, clock: &Arc<dyn Clock>) -> DoctorCheck {
     match time_syncs(dir, &**clock) {
         Ok(median) => {
             let detail = format!(
@@ -402,7 +406,7 @@ fn time_syncs(dir: &Path, clock: &dyn Clock) -> io::Result<Duration> {
     Ok(times[SYNC_SAMPLES / 2])
 }
 
-fn static_model(source: &StaticModelSource) -> DoctorCheck {
+fn static_model_check(source: &StaticModelSource) -> DoctorCheck {
     if let Some(name) = source.pending_download() {
         let detail = format!("{name} is not downloaded yet; its first use needs the network");
         return DoctorCheck::new("embeddings", DoctorVerdict::Warning, detail);
@@ -413,7 +417,7 @@ fn static_model(source: &StaticModelSource) -> DoctorCheck {
     }
 }
 
-fn providers(config: &Config, clock: &Arc<dyn Clock>) -> Vec<DoctorCheck> {
+fn provider_checks(config: &Config, clock: &Arc<dyn Clock>) -> Vec<DoctorCheck> {
     let registry = match boot::models(config, Arc::clone(clock)) {
         Ok(registry) => registry,
         Err(problem) => return vec![DoctorCheck::failed("providers", problem)],
@@ -423,14 +427,14 @@ fn providers(config: &Config, clock: &Arc<dyn Clock>) -> Vec<DoctorCheck> {
         .models
         .all_providers()
         .into_keys()
-        .map(|name| provider(&registry, &name));
+        .map(|name| provider_check(&registry, &name));
     let (shipped, imported) = registry.price_dates();
-    let prices = price_table(imported.as_deref().unwrap_or(shipped), clock.now());
+    let prices = price_table_check(imported.as_deref().unwrap_or(shipped), clock.now());
     std::iter::once(builtin).chain(remote).chain([prices]).collect()
 }
 
 /// Checks the age of a price table.
-fn price_table(date: &str, now: Timestamp) -> DoctorCheck {
+fn price_table_check(date: &str, now: Timestamp) -> DoctorCheck {
     let oldest = prices::format_date(Timestamp(now.0.saturating_sub(PRICE_DAYS_MAX * 86_400_000)));
     if *date >= *oldest {
         return DoctorCheck::new(
@@ -446,7 +450,7 @@ fn price_table(date: &str, now: Timestamp) -> DoctorCheck {
 }
 
 /// Checks a provider's configuration, using a placeholder model name. Sends nothing.
-fn provider(models: &Registry, name: &str) -> DoctorCheck {
+fn provider_check(models: &Registry, name: &str) -> DoctorCheck {
     let model = format!("{name}/any").parse().map_err(|_| ());
     let way = match models.route(name) {
         Some(Ok(route)) => format!("; connects to {route}"),
@@ -476,7 +480,7 @@ fn provider(models: &Registry, name: &str) -> DoctorCheck {
     }
 }
 
-fn input(path: &Path, config: &Config) -> (DoctorCheck, Option<DocumentListing>) {
+fn input_check(path: &Path, config: &Config) -> (DoctorCheck, Option<DocumentListing>) {
     let name = format!("input {}", path.display());
     let input = InputSpec {
         path: path.to_owned(),
@@ -488,10 +492,10 @@ fn input(path: &Path, config: &Config) -> (DoctorCheck, Option<DocumentListing>)
         Err(problem) => return (DoctorCheck::failed(&name, problem), None),
     };
     let opened = boot::open_inputs(&[input], SourceLimits::default(), &config.data.dir);
-    match opened.and_then(|sources| sources.without(own).list()) {
+    match opened.and_then(|sources| sources.without_generated(own).list()) {
         Ok(listing) => {
-            let documents = display::counted(listing.documents.len() as u64, "document");
-            let skipped = display::counted(listing.skipped.len() as u64, "file");
+            let documents = display::count_with_noun(listing.documents.len() as u64, "document");
+            let skipped = display::count_with_noun(listing.skipped.len() as u64, "file");
             let detail = format!("{documents}, {skipped} skipped");
             (
                 DoctorCheck::new(&name, DoctorVerdict::Good, detail),

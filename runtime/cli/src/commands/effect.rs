@@ -116,7 +116,7 @@ fn print_list(calls: &[CallView], console: &mut Console) -> Result<u8, CommandFa
             row.call_id.to_string(),
             row.job_id.to_string(),
             row.state.to_string(),
-            display::moment(row.updated_at),
+            display::timestamp(row.updated_at),
             escape::line(&row.tool),
             escape::preview(&view.arguments, calls::ARGUMENTS_CHARS_MAX),
         ]);

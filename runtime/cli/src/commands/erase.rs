@@ -67,7 +67,7 @@ pub(super) fn erase(
             tenant,
             ..Caller::owner()
         };
-        let erasing = gc::offline(&setting.config, async |collector| {
+        let erasing = gc::with_offline_collector(&setting.config, async |collector| {
             Box::pin(collector.erase_with_report(&caller, &request)).await
         });
         Ok(erasing.await?)
@@ -108,7 +108,7 @@ async fn tenants_with_jobs(setting: &CommandContext, user: &str) -> Result<BTree
         rows_max: 1000,
         ..JobFilter::default()
     };
-    let jobs = connect::jobs(setting).await?.list(filter).await?;
+    let jobs = connect::job_reads(setting).await?.list(filter).await?;
     Ok(jobs.iter().map(|job| job.row.tenant.to_string()).collect())
 }
 
@@ -127,7 +127,7 @@ async fn resolve_subject(
         // A garbage-collected job can be identified only by its full ID.
         SubjectKind::Job if let Ok(job_id) = name.parse() => ErasureSubject::Job(job_id),
         SubjectKind::Job => {
-            let job_id = prefix::job(&*connect::jobs(setting).await?, name).await?;
+            let job_id = prefix::resolve_job(&*connect::job_reads(setting).await?, name).await?;
             notices::notice(&format!("`{name}` is {job_id}"));
             ErasureSubject::Job(job_id)
         }
@@ -166,7 +166,7 @@ fn print_report(
         .into_iter()
         .chain((report.recalls > 0).then_some((report.recalls, "recall")));
     let counts = counts
-        .map(|(count, noun)| display::counted(count, noun))
+        .map(|(count, noun)| display::count_with_noun(count, noun))
         .collect::<Vec<_>>()
         .join(", ");
     let place = match (arguments.kind, &arguments.tenant) {

@@ -15,7 +15,7 @@ use crate::config::Config;
 use crate::console::{CommandFailure, Console};
 use crate::context::CommandContext;
 use crate::embedded::{self, DRAFT_NOTICE, STOPPED_EXIT};
-use crate::evals::{self, BundleComparison, ComparedMetric, EvalRun, Matrix, ReadyEval, TroubleKind};
+use crate::evals::{self, BundleComparison, ComparedMetric, EvalRun, EvalRunner, LoadedEval, TroubleKind};
 use crate::view::Audience;
 use crate::{blocking, connect, display, invocation, notices, tables};
 
@@ -47,7 +47,7 @@ pub(super) fn perform(
 pub(super) async fn run(
     setting: &CommandContext,
     is_quiet: bool,
-    evals: &[ReadyEval],
+    evals: &[LoadedEval],
     seed: u64,
     console: &mut Console,
 ) -> Result<u8, CommandFailure> {
@@ -66,13 +66,13 @@ fn record(
 ) -> Result<u8, CommandFailure> {
     let setting = common.load_settings(None)?;
     let recorded = blocking::block_on(async {
-        let jobs = connect::jobs(&setting).await?;
-        let job_id = prefix::job(&*jobs, job).await?;
+        let jobs = connect::job_reads(&setting).await?;
+        let job_id = prefix::resolve_job(&*jobs, job).await?;
         Box::pin(evals::record((&*jobs, &setting.config), job_id, files)).await
     })?;
     let run = format!(
         "eval run {} --only {}",
-        invocation::path(&recorded.bundle),
+        invocation::quote_path(&recorded.bundle),
         recorded.name
     );
     let next = setting.call.command(&run);
@@ -82,7 +82,7 @@ fn record(
     }
     console.line(recorded.file.display())?;
     if recorded.copied > 0 {
-        let documents = display::counted(recorded.copied as u64, "document");
+        let documents = display::count_with_noun(recorded.copied as u64, "document");
         console.line(format!("{documents} copied next to it"))?;
     }
     console.line(format!("\nnext: {next}"))?;
@@ -99,7 +99,7 @@ fn compare(
     let address = other.to_str().filter(|other| other.starts_with("b3:"));
     // The commit's temporary checkout must outlive the runs.
     let at_commit = (!other.is_dir() && address.is_none())
-        .then(|| evals::at_commit(one, other))
+        .then(|| evals::extract_commit(one, other))
         .transpose()?;
     let folder = at_commit.as_ref().map_or(other, TempDir::path);
     let folder = if address.is_some() { one } else { folder };
@@ -110,8 +110,8 @@ fn compare(
     let setting = common.load_settings(None)?;
     if let Some(address) = address {
         let kept = blocking::block_on(async {
-            let jobs = connect::jobs(&setting).await?;
-            Ok(Arc::new(evals::at_address(&*jobs, address).await?))
+            let jobs = connect::job_reads(&setting).await?;
+            Ok(Arc::new(evals::load_by_address(&*jobs, address).await?))
         })?;
         for eval in &mut evals.1 {
             eval.kept = Some(Arc::clone(&kept));
@@ -137,19 +137,19 @@ fn compare(
     }
 }
 
-fn announce_drafts<'a>(evals: impl IntoIterator<Item = &'a ReadyEval>) {
+fn announce_drafts<'a>(evals: impl IntoIterator<Item = &'a LoadedEval>) {
     if evals.into_iter().any(|eval| eval.job.draft) {
         notices::notice(DRAFT_NOTICE);
     }
 }
 
 /// Returns the total number of runs: one per eval, plus one per fault.
-fn run_count(evals: &[ReadyEval]) -> u64 {
+fn run_count(evals: &[LoadedEval]) -> u64 {
     evals.iter().map(|eval| 1 + eval.eval.trouble.len() as u64).sum()
 }
 
 /// Returns the fault of each run of an eval, starting with `None` for the fault-free run.
-fn faults(eval: &ReadyEval) -> impl Iterator<Item = Option<TroubleKind>> {
+fn faults(eval: &LoadedEval) -> impl Iterator<Item = Option<TroubleKind>> {
     std::iter::once(None).chain(eval.eval.trouble.iter().copied().map(Some))
 }
 
@@ -161,14 +161,14 @@ struct FinishedEvalRuns {
 
 async fn run_all(
     config: &Config,
-    evals: &[ReadyEval],
+    evals: &[LoadedEval],
     seed: u64,
     progress: &EvalProgress,
     console: &mut Console,
 ) -> Result<FinishedEvalRuns, CommandFailure> {
     let mut runs = Vec::new();
     for eval in evals {
-        let mut matrix = Matrix::new(eval, seed);
+        let mut matrix = EvalRunner::new(eval, seed);
         for failure in faults(eval) {
             let run = run_one(&mut matrix, &eval.name, config, failure, progress, console);
             let Some(run) = run.await? else {
@@ -189,7 +189,7 @@ async fn run_all(
 /// Runs the same evals on two bundles, each given with its directory. Returns `None` if interrupted by a signal.
 async fn run_pairs(
     config: &Config,
-    ([one, other], seeds): ([(&Path, &[ReadyEval]); 2], u32),
+    ([one, other], seeds): ([(&Path, &[LoadedEval]); 2], u32),
     progress: &EvalProgress,
     console: &mut Console,
 ) -> Result<Option<Vec<(EvalRun, EvalRun)>>, CommandFailure> {
@@ -198,7 +198,7 @@ async fn run_pairs(
         for evals in one.1.iter().zip(other.1) {
             let name = &evals.0.name;
             let [of_one, of_other] = [one.0, other.0].map(|folder| format!("{}: {name}", folder.display()));
-            let mut matrices = (Matrix::new(evals.0, seed), Matrix::new(evals.1, seed));
+            let mut matrices = (EvalRunner::new(evals.0, seed), EvalRunner::new(evals.1, seed));
             for failure in faults(evals.0) {
                 let Some(first) =
                     run_one(&mut matrices.0, &of_one, config, failure, progress, console).await?
@@ -219,7 +219,7 @@ async fn run_pairs(
 
 /// Performs one run and shows its progress. Returns `None` if interrupted by a signal.
 async fn run_one(
-    matrix: &mut Matrix<'_>,
+    matrix: &mut EvalRunner<'_>,
     what: &str,
     config: &Config,
     failure: Option<TroubleKind>,
@@ -266,7 +266,7 @@ fn print_results(runs: &FinishedEvalRuns, console: &mut Console) -> Result<u8, C
     }
     let message = format!(
         "{failed} of {} failed",
-        display::counted(runs.runs.len() as u64, "run")
+        display::count_with_noun(runs.runs.len() as u64, "run")
     );
     Err(UserError::new(&codes::EVAL_FAILED, message).into())
 }

@@ -23,7 +23,7 @@ pub(super) fn explain(code: Option<&str>, console: &mut Console) -> Result<u8, C
         Some(text) => explain_one(text, console)?,
         None if console.is_json() => {
             let errors: Vec<_> = codes::ALL.iter().copied().map(error_entry).collect();
-            let reasons: Vec<_> = reasons().map(reason_entry).collect();
+            let reasons: Vec<_> = reason_codes().map(reason_entry).collect();
             let alerts: Vec<_> = alerts::ALL.iter().map(alert_entry).collect();
             console.document(&json!({ "errors": errors, "reasons": reasons, "alerts": alerts }))?;
         }
@@ -66,7 +66,7 @@ fn explain_one(text: &str, console: &mut Console) -> Result<(), CommandFailure> 
 
 fn unknown_code_error(text: &str) -> UserError {
     let upper = text.to_ascii_uppercase();
-    let names: Vec<String> = reasons().map(|reason| reason.to_string()).collect();
+    let names: Vec<String> = reason_codes().map(|reason| reason.to_string()).collect();
     let known = codes::ALL
         .iter()
         .map(|code| code.id)
@@ -86,7 +86,7 @@ fn list(console: &mut Console) -> Result<(), CommandFailure> {
     console.line(tables::render(&errors))?;
     console.line("")?;
     let mut table = tables::table(["REASON", "MEANING"]);
-    for reason in reasons() {
+    for reason in reason_codes() {
         table.add_row([reason.to_string(), meaning(reason)]);
     }
     console.line(tables::render(&table))?;
@@ -99,7 +99,7 @@ fn list(console: &mut Console) -> Result<(), CommandFailure> {
     console.line("\nFor details, run: anthill explain CODE")
 }
 
-fn reasons() -> impl Iterator<Item = ReasonCode> {
+fn reason_codes() -> impl Iterator<Item = ReasonCode> {
     let budget = Dimension::ALL.into_iter().map(ReasonCode::BudgetExhausted);
     ReasonCode::PLAIN.iter().copied().chain(budget)
 }

@@ -20,7 +20,7 @@ pub(super) fn gc(common: &GlobalOptions, dry_run: bool, console: &mut Console) -
                 .collect(CollectionRequest { dry_run, round })
                 .await?
         } else {
-            let collecting = gc::offline(&setting.config, async |collector| {
+            let collecting = gc::with_offline_collector(&setting.config, async |collector| {
                 let collected = collector.collect(dry_run).await;
                 collector
                     .audit_collection(&Caller::owner(), dry_run, collected)
@@ -35,7 +35,7 @@ pub(super) fn gc(common: &GlobalOptions, dry_run: bool, console: &mut Console) -
         let verb = if dry_run { "would remove" } else { "removed" };
         console.line(format!("{verb} {}", describe_collection(&gone)))?;
         if gone.early > 0 {
-            let early = display::counted(gone.early, "job");
+            let early = display::count_with_noun(gone.early, "job");
             console.line(format!(
                 "removed early because their tenants use too much disk space: {early}"
             ))?;
@@ -43,7 +43,7 @@ pub(super) fn gc(common: &GlobalOptions, dry_run: bool, console: &mut Console) -
         if gone.kept > 0 {
             console.line(format!(
                 "kept with `job keep`: {}",
-                display::counted(gone.kept, "job")
+                display::count_with_noun(gone.kept, "job")
             ))?;
         }
         Ok(0)
@@ -53,11 +53,12 @@ pub(super) fn gc(common: &GlobalOptions, dry_run: bool, console: &mut Console) -
 fn describe_collection(gone: &Collection) -> String {
     format!(
         "{}, {}, {}, {} and {}: {}",
-        display::counted(gone.jobs, "job"),
-        display::counted(gone.bodies, "body").replace("bodys", "bodies"),
-        display::counted(gone.receipts, "receipt"),
-        display::counted(gone.uploads, "upload"),
-        display::counted(gone.program_folders, "program directory").replace("directorys", "directories"),
+        display::count_with_noun(gone.jobs, "job"),
+        display::count_with_noun(gone.bodies, "body").replace("bodys", "bodies"),
+        display::count_with_noun(gone.receipts, "receipt"),
+        display::count_with_noun(gone.uploads, "upload"),
+        display::count_with_noun(gone.program_folders, "program directory")
+            .replace("directorys", "directories"),
         display::bytes(gone.bytes)
     )
 }
@@ -71,13 +72,13 @@ pub(super) fn keep(
 ) -> Result<u8, CommandFailure> {
     let setting = common.load_settings(None)?;
     blocking::block_on_all_cores(async {
-        let job_id = prefix::job(&*connect::jobs(&setting).await?, job).await?;
+        let job_id = prefix::resolve_job(&*connect::job_reads(&setting).await?, job).await?;
         if let Some(services) = connect::daemon_services(&setting, None).await? {
             services.upkeep.keep(job_id, is_kept).await?;
         } else {
             let owner = Caller::owner();
-            let keeping = gc::offline(&setting.config, async |collector| {
-                collector.keep(&owner, job_id, is_kept).await
+            let keeping = gc::with_offline_collector(&setting.config, async |collector| {
+                collector.set_keep_marker(&owner, job_id, is_kept).await
             });
             keeping.await?;
         }

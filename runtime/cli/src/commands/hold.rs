@@ -110,7 +110,7 @@ impl ScopeArgument {
     async fn resolve(self, jobs: &dyn JobReads) -> Result<WorkScope, CommandFailure> {
         match self {
             Self::Known(scope) => Ok(scope),
-            Self::Job(job) => Ok(WorkScope::Job(prefix::job(jobs, &job).await?)),
+            Self::Job(job) => Ok(WorkScope::Job(prefix::resolve_job(jobs, &job).await?)),
         }
     }
 }
@@ -187,9 +187,9 @@ fn print_list(rows: &[Hold], degraded: &[Degradation], console: &mut Console) ->
         table.add_row([
             row.scope.to_string(),
             tenant_label(row.tenant.as_ref()),
-            display::moment(row.since),
+            display::timestamp(row.since),
             row.by.clone(),
-            display::shortened(&row.because, REASON_CHARS_MAX),
+            display::shorten(&row.because, REASON_CHARS_MAX),
         ]);
     }
     console.line(tables::render(&table))?;
@@ -202,9 +202,9 @@ fn print_list(rows: &[Hold], degraded: &[Degradation], console: &mut Console) ->
             describe_level(row.level),
             row.scope.to_string(),
             tenant_label(row.tenant.as_ref()),
-            display::moment(row.since),
+            display::timestamp(row.since),
             row.by.clone(),
-            display::shortened(&row.because, REASON_CHARS_MAX),
+            display::shorten(&row.because, REASON_CHARS_MAX),
         ]);
     }
     console.line("")?;

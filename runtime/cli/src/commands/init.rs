@@ -54,7 +54,7 @@ impl Template {
 
     /// Returns the arguments of the command that runs this template.
     fn command(self, dir: &Path) -> String {
-        let file = |name: &str| invocation::path(&dir.join(name));
+        let file = |name: &str| invocation::quote_path(&dir.join(name));
         let model = format!("--model scripted/{}", file("script.toml"));
         match self {
             Self::Todo | Self::Worker => format!("run {}", file("job.toml")),
@@ -65,7 +65,7 @@ impl Template {
             ),
             Self::Team => format!(
                 "run {} --goal 'Should we open a bakery at the station?' {model}",
-                invocation::path(dir)
+                invocation::quote_path(dir)
             ),
             Self::Chat => format!("chat {} {model}", file("assistant.md")),
         }
@@ -116,7 +116,7 @@ pub(super) fn init(
             "\nInstall the `anthill_sdk` wheel of a release, or in a clone run `pip install ./runtime/sdk/python`.\n\
              Then start these here, each in its own terminal:\n  {}\n  python3 {}",
             common.invocation().command("serve"),
-            invocation::path(&dir.join("worker.py"))
+            invocation::quote_path(&dir.join("worker.py"))
         ))?,
         _ => {
             console.line("\nThe script has canned responses. For real ones, use `--model PROVIDER/NAME`.")?;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anthill_api::team::{TeamMember, branch, steps_of};
+use anthill_api::team::{TeamMember, branch_prefix, step_location};
 use anthill_contracts::id::{JobId, ModelName, TaskId};
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::degradation::DegradationLevel;
@@ -50,7 +50,7 @@ pub(super) fn perform(
             return run::answer(common, &job, &task, text, console);
         }
         JobCommand::Budget { job, budget } => return run::top_up(common, &job, &budget, console),
-        JobCommand::Verdict(arguments) => return super::verdict::judge(common, arguments, console),
+        JobCommand::Verdict(arguments) => return super::verdict::submit_verdict(common, arguments, console),
         JobCommand::Invalidate {
             job,
             work,
@@ -66,7 +66,7 @@ pub(super) fn perform(
     }
     let setting = common.load_settings(None)?;
     blocking::block_on(async {
-        let jobs = connect::jobs(&setting).await?;
+        let jobs = connect::job_reads(&setting).await?;
         match command {
             JobCommand::List {
                 state,
@@ -89,21 +89,21 @@ pub(super) fn perform(
                 list(&*jobs, filter, console).await
             }
             JobCommand::Show { job } => {
-                let job_id = prefix::job(&*jobs, &job).await?;
-                let call = common.invocation_for_job(job_id, &connect::record_dir(&setting));
+                let job_id = prefix::resolve_job(&*jobs, &job).await?;
+                let call = common.invocation_for_job(job_id, &connect::output_record_dir(&setting));
                 show(&*jobs, job_id, &call, console).await
             }
             JobCommand::Why { job } => {
-                let job_id = prefix::job(&*jobs, &job).await?;
-                let call = common.invocation_for_job(job_id, &connect::record_dir(&setting));
+                let job_id = prefix::resolve_job(&*jobs, &job).await?;
+                let call = common.invocation_for_job(job_id, &connect::output_record_dir(&setting));
                 let reasons = jobs.why(job_id).await?;
-                let labels = view::failures::labels(&*jobs, job_id, reasons.trouble.as_deref()).await;
+                let labels = view::failures::read_labels(&*jobs, job_id, reasons.trouble.as_deref()).await;
                 why::print_reasons(&reasons, &labels, &call, console)
             }
             JobCommand::Diff { first, second } => {
                 let pair = [
-                    prefix::job(&*jobs, &first).await?,
-                    prefix::job(&*jobs, &second).await?,
+                    prefix::resolve_job(&*jobs, &first).await?,
+                    prefix::resolve_job(&*jobs, &second).await?,
                 ];
                 why::print_differences(&jobs.compare(pair).await?, console)
             }
@@ -138,7 +138,7 @@ pub(super) fn task_status_label(job: &JobView, task: &TaskRow) -> String {
     match task.status {
         TaskStatus::Running if is_orphaned(job) => "stopped".to_owned(),
         TaskStatus::Running => job.row.status.to_string(),
-        _ => task.state().to_owned(),
+        _ => task.status_label().to_owned(),
     }
 }
 
@@ -189,7 +189,7 @@ async fn list(jobs: &dyn JobReads, filter: JobFilter, console: &mut Console) -> 
                 .as_ref()
                 .map_or_else(String::new, |sums| Score::of(sums).short()),
             display::cost(&job.spent),
-            display::moment(job.submitted_at),
+            display::timestamp(job.submitted_at),
         ]);
     }
     console.line(tables::render(&table))?;
@@ -215,7 +215,7 @@ async fn show(
         return Ok(0);
     }
     let next = next_step(jobs, &job, call).await?;
-    let labels = view::failures::labels(jobs, job_id, job.row.trouble.as_deref()).await;
+    let labels = view::failures::read_labels(jobs, job_id, job.row.trouble.as_deref()).await;
     show_summary(&job, next, &labels, console)?;
     if let Some(parent) = job.row.parent() {
         console.line(format!("  parent     {parent}"))?;
@@ -303,7 +303,7 @@ fn show_summary(
     let reason = status_reason(shown).map_or_else(String::new, |reason| format!(" ({reason})"));
     let standing = job_status_label(shown);
     console.line(format!("{} `{}` {standing}{reason}", job.job_id, job.name))?;
-    console.line(format!("  goal       {}", display::shortened(&job.goal, 200)))?;
+    console.line(format!("  goal       {}", display::shorten(&job.goal, 200)))?;
     console.line(format!("  tenant     {}", job.tenant))?;
     if let Some(user) = &job.user {
         console.line(format!("  user       {}", display::sanitize_line(user)))?;
@@ -321,9 +321,12 @@ fn show_summary(
     if let Some(fork) = job.provenance.as_ref().and_then(|provenance| provenance.fork) {
         console.line(format!("  fork of    {}", fork.parent))?;
     }
-    console.line(format!("  submitted  {}", display::moment(job.submitted_at)))?;
-    console.line(format!("  updated    {}", display::moment(job.updated_at)))?;
-    console.line(format!("  journal    {}", display::counted(job.seq, "frame")))?;
+    console.line(format!("  submitted  {}", display::timestamp(job.submitted_at)))?;
+    console.line(format!("  updated    {}", display::timestamp(job.updated_at)))?;
+    console.line(format!(
+        "  journal    {}",
+        display::count_with_noun(job.seq, "frame")
+    ))?;
     console.line(format!("  spent      {}", display::amount(&job.spent)))?;
     for (head, line) in display::billing(&job.spent, &job.billing) {
         console.line(format!("  {head:<9}  {line}"))?;
@@ -335,7 +338,7 @@ fn show_summary(
         }
     }
     if job.tasks_reused > 0 {
-        let reused = display::counted(job.tasks_reused, "task");
+        let reused = display::count_with_noun(job.tasks_reused, "task");
         console.line(format!(
             "  reused     {reused}, which saved {}",
             display::amount(&job.saved)
@@ -346,7 +349,7 @@ fn show_summary(
         console.line(format!("  warning    {}", display::sanitize_line(warning)))?;
     }
     if let Some(detail) = &job.detail {
-        console.line(format!("  why        {}", display::shortened(detail, 400)))?;
+        console.line(format!("  why        {}", display::shorten(detail, 400)))?;
     }
     if let Some(next) = next {
         console.line(format!("  next       {next}"))?;
@@ -359,7 +362,7 @@ fn degradation_summary(tasks: &[TaskRow]) -> Option<String> {
     let levels = tasks.iter().map(|task| task.level);
     let degraded: Vec<DegradationLevel> = levels.filter(|level| *level > DegradationLevel::Usual).collect();
     let highest = degraded.iter().max()?;
-    let count = display::counted(degraded.len() as u64, "task");
+    let count = display::count_with_noun(degraded.len() as u64, "task");
     Some(format!("{count}, up to level {}", hold::describe_level(*highest)))
 }
 
@@ -371,7 +374,7 @@ async fn show_team(
     parked: &BTreeMap<TaskId, CallState>,
     console: &mut Console,
 ) -> Result<(), CommandFailure> {
-    let mut members = TeamMember::all(jobs, job.row.job_id, tasks).await?;
+    let mut members = TeamMember::load_team(jobs, job.row.job_id, tasks).await?;
     let teams: BTreeSet<JobId> = members
         .iter()
         .filter(|member| member.depth > 0)
@@ -387,8 +390,7 @@ async fn show_team(
     }
     for TeamMember { task, .. } in &mut members {
         if let Some(assignment) = assignments.get(&task.task_id) {
-            task.label
-                .get_or_insert_with(|| display::shortened(assignment, 40));
+            task.label.get_or_insert_with(|| display::shorten(assignment, 40));
         }
     }
     show_tasks(job, &members, parked, console)?;
@@ -401,13 +403,13 @@ async fn show_team(
     // Ignore errors, because an older daemon does not have this endpoint.
     let restarts = jobs.restarts(job.row.job_id).await.unwrap_or_default();
     for TeamMember { task, job_id, .. } in &members {
-        let ids = BTreeSet::from([task.task_id, steps_of(*job_id, task).1]);
+        let ids = BTreeSet::from([task.task_id, step_location(*job_id, task).1]);
         for restarts in ids.iter().filter_map(|task_id| restarts.tasks.get(task_id)) {
             let name = task
                 .label
                 .as_ref()
                 .map_or_else(|| task.node.clone(), |label| format!("{} ({label})", task.node));
-            let count = display::counted(restarts.count.into(), "restart");
+            let count = display::count_with_noun(restarts.count.into(), "restart");
             console.line(display::sanitize_line(&format!(
                 "{name}: {count}; last cause: {}",
                 restarts.last_cause
@@ -438,11 +440,11 @@ fn show_tasks(
     {
         let state = match (&task.reused, parked.get(&task.task_id)) {
             (Some(reuse), _) => format!("reused from {}", reuse.job_id),
-            (None, Some(state)) if !task.status.is_terminal() => view::call::state(*state).to_owned(),
+            (None, Some(state)) if !task.status.is_terminal() => view::call::state_label(*state).to_owned(),
             (None, _) => task_status_label(job, task),
         };
         let time = match (task.started_at, task.ended_at) {
-            (Some(start), Some(end)) => display::time(end.0.saturating_sub(start.0)),
+            (Some(start), Some(end)) => display::duration(end.0.saturating_sub(start.0)),
             _ => String::new(),
         };
         let cost = match (task.spent.is_zero(), task.estimated) {
@@ -451,20 +453,24 @@ fn show_tasks(
             (false, true) => format!("~{}", display::cost(&task.spent)),
         };
         let reason = match (task.reason, &task.detail) {
-            (Some(reason), Some(detail)) => format!("{reason}: {}", display::shortened(detail, 80)),
+            (Some(reason), Some(detail)) => format!("{reason}: {}", display::shorten(detail, 80)),
             (Some(reason), None) => reason.to_string(),
             // The task was skipped.
-            (None, Some(detail)) => display::shortened(detail, 80),
-            (None, None) => answer_of(task).map_or_else(String::new, |answer| format!("answered: {answer}")),
+            (None, Some(detail)) => display::shorten(detail, 80),
+            (None, None) => {
+                answer_preview(task).map_or_else(String::new, |answer| format!("answered: {answer}"))
+            }
         };
         let mut row = vec![
             task.task_id.to_string(),
-            branch(*depth) + &task.node,
+            branch_prefix(*depth) + &task.node,
             display::sanitize_line(task.label.as_deref().unwrap_or_default()).into_owned(),
             state,
             task.attempt.to_string(),
             time,
-            task.score.as_ref().map_or_else(String::new, score::of_task),
+            task.score
+                .as_ref()
+                .map_or_else(String::new, score::format_task_score),
             cost,
             task.model.as_ref().map_or_else(String::new, ToString::to_string),
             reason,
@@ -486,9 +492,9 @@ fn show_tasks(
 }
 
 /// Returns the person's answer to a task's question, truncated.
-fn answer_of(task: &TaskRow) -> Option<String> {
+fn answer_preview(task: &TaskRow) -> Option<String> {
     let answer = task.question.as_ref()?.answer.as_ref()?;
-    Some(display::shortened(answer, 80))
+    Some(display::shorten(answer, 80))
 }
 
 async fn print_journal(
@@ -497,7 +503,7 @@ async fn print_journal(
     from: u64,
     console: &mut Console,
 ) -> Result<u8, CommandFailure> {
-    let job_id = prefix::job(jobs, job).await?;
+    let job_id = prefix::resolve_job(jobs, job).await?;
     let mut next = from.max(1);
     loop {
         let frames = jobs.frames(job_id, next, PAGE_FRAMES).await?;
@@ -530,7 +536,7 @@ fn format_fields(event: &JobEvent) -> String {
     let fields = event_value
         .get(event.kind())
         .map_or_else(String::new, ToString::to_string);
-    display::shortened(&fields, FIELDS_CHARS_MAX)
+    display::shorten(&fields, FIELDS_CHARS_MAX)
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use anthill_contracts::knowledge::signal::EvidenceClass;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::identity::{CallerRole, KeyControl, KeyRequest, KeyRow};
 use anthill_contracts::ports::store::StoreError;
-use anthill_scheduling::key::KeyText;
+use anthill_scheduling::key::KeyCodec;
 use clap::builder::{EnumValueParser, TypedValueParser as _};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
@@ -202,8 +202,8 @@ fn print_list(rows: &[KeyRow], console: &mut Console) -> Result<u8, CommandFailu
             display::sanitize_line(&row.name).into_owned(),
             role_label(row),
             tenant_label(row),
-            display::moment(row.created_at),
-            row.used_at.map_or_else(|| "never".to_owned(), display::moment),
+            display::timestamp(row.created_at),
+            row.used_at.map_or_else(|| "never".to_owned(), display::timestamp),
             expiry_label(row),
         ]);
     }
@@ -213,7 +213,7 @@ fn print_list(rows: &[KeyRow], console: &mut Console) -> Result<u8, CommandFailu
 
 async fn revoke(keys: &dyn KeyControl, key: String, console: &mut Console) -> Result<u8, CommandFailure> {
     // Accept the key itself, because someone who finds a leaked key does not have its ID.
-    let id = KeyText::parse(&key).map_or(key, |parts| parts.id);
+    let id = KeyCodec::parse(&key).map_or(key, |parts| parts.id);
     keys.revoke(id.clone()).await?;
     if console.is_json() {
         console.document(&json!({ "id": id, "status": "revoked" }))?;
@@ -237,6 +237,6 @@ fn tenant_label(row: &KeyRow) -> String {
 }
 
 fn expiry_label(row: &KeyRow) -> String {
-    let end = row.expires_at.map(display::moment);
+    let end = row.expires_at.map(display::timestamp);
     end.map_or_else(|| "until revoked".to_owned(), |end| format!("until {end}"))
 }

@@ -21,7 +21,7 @@ use anthill_contracts::knowledge::usage::KindCost;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::services::{KnowledgeControl, KnowledgeReads};
 use anthill_signals::choice::route;
-use anthill_signals::facts::codec::{SNAPSHOT_MAGIC, read_snapshot};
+use anthill_signals::facts::codec::{SNAPSHOT_MAGIC, decode_snapshot};
 use arguments::{ContributeArguments, PinArguments, RevokeArguments, SignalListArguments};
 use history::OriginNames;
 use serde_json::json;
@@ -81,7 +81,7 @@ pub(super) fn perform(
         }),
         KnowledgeCommand::Contribute(asked) => contribute(setting, asked, console),
         KnowledgeCommand::Revoke(asked) => blocking::block_on_all_cores(revoke(setting, asked, console)),
-        KnowledgeCommand::Import { file } if text_file::is_text(&file) => {
+        KnowledgeCommand::Import { file } if text_file::is_text_export(&file) => {
             blocking::block_on_all_cores(text_file::import(setting, &file, console))
         }
         KnowledgeCommand::Import { file } => import(setting, &file, console),
@@ -91,7 +91,7 @@ pub(super) fn perform(
             let id = find_signal(&*knowledge, &signal).await?;
             let life = knowledge.signal(id).await?;
             let names = OriginNames {
-                nodes: node::names(setting).await,
+                nodes: node::node_names(setting).await,
                 tenants: tenant::tenants_by_number(setting).await,
             };
             history::show(&life, &names, console)
@@ -110,7 +110,7 @@ pub(super) fn perform(
             file,
             since: None,
             tenant,
-        } if text_file::is_text(&file) => {
+        } if text_file::is_text_export(&file) => {
             blocking::block_on(text_file::export(setting, &file, tenant, console))
         }
         KnowledgeCommand::Export { file, since, tenant } => {
@@ -127,7 +127,7 @@ async fn open_reader(
 ) -> Result<Arc<dyn KnowledgeReads>, CommandFailure> {
     Ok(match connect::daemon_services(setting, tenant.clone()).await? {
         Some(services) => services.knowledge,
-        None => offline::reads(&setting.config, &owner_for(tenant))?,
+        None => offline::open_reads(&setting.config, &owner_caller(tenant))?,
     })
 }
 
@@ -146,7 +146,7 @@ async fn with_knowledge_control<T>(
         // Retry, because another such command holds the lock only briefly.
         let is_locked =
             |problem: &UserError| [&codes::KNOWLEDGE_NOT_KEPT, &codes::DATA_IN_USE].contains(&problem.code);
-        match offline::control(&setting.config, &owner_for(tenant.clone())).await {
+        match offline::open_control(&setting.config, &owner_caller(tenant.clone())).await {
             Err(problem) if is_locked(&problem) && tries < LOCK_TRIES => {
                 tokio::time::sleep(LOCK_RETRY_DELAY).await;
             }
@@ -160,7 +160,7 @@ async fn with_knowledge_control<T>(
 }
 
 /// Returns the local owner as a caller, restricted to `tenant` if one is given.
-fn owner_for(tenant: Option<TenantId>) -> Caller {
+fn owner_caller(tenant: Option<TenantId>) -> Caller {
     Caller {
         tenant,
         ..Caller::owner()
@@ -224,7 +224,7 @@ async fn list(
             format_gain(row.gain.mean),
             format!("{} to {}", format_gain(row.gain.low), format_gain(row.gain.high)),
             row.origins.to_string(),
-            display::shortened(&row.source, 32),
+            display::shorten(&row.source, 32),
         ]);
     }
     console.line(tables::render(&table))?;
@@ -242,7 +242,7 @@ fn format_runs(seen: f64, shipped: Option<u16>) -> String {
 
 /// Formats a signal's content, prefixed with its polarity or `model`.
 fn signal_content(polarity: Polarity, body: &SignalBody) -> String {
-    if let Some(model) = route::model_of(body) {
+    if let Some(model) = route::chosen_model(body) {
         return format!("model: {model}");
     }
     match body {
@@ -257,7 +257,7 @@ fn shorten_for_cell(said: &str) -> String {
     let said = said
         .replacen(EXAMPLE_PREFIX, "", 1)
         .replacen(OBJECTION_PREFIX, "Rejected: ", 1);
-    display::shortened(&said, BODY_CHARS_MAX)
+    display::shorten(&said, BODY_CHARS_MAX)
 }
 
 /// Formats a success rate, clamped to the range 0 to 1. The estimate is the sum of a baseline and a gain that
@@ -301,9 +301,9 @@ fn show_stats(
     console.line(format!("signals            {}", by_state.join(", ")))?;
     console.line(format!(
         "shown              {}",
-        display::counted(stats.exposures, "time")
+        display::count_with_noun(stats.exposures, "time")
     ))?;
-    external::show_reporting(external, console)?;
+    external::show_reporting_rates(external, console)?;
     console.line(format!("regime changes     {}", stats.regime_bumps))?;
     console.line(format!("facts              {}", display::count(stats.facts)))?;
     if stats.newer > 0 {
@@ -425,7 +425,7 @@ async fn consolidate(
     }
     console.line(format!(
         "{} started",
-        display::counted(started.jobs.len() as u64, "job")
+        display::count_with_noun(started.jobs.len() as u64, "job")
     ))?;
     if started.jobs.is_empty() {
         console.line("  no near duplicates are left to merge")?;
@@ -464,14 +464,14 @@ async fn revoke(
 }
 
 fn import(setting: &CommandContext, file: &Path, console: &mut Console) -> Result<u8, CommandFailure> {
-    let bytes = snapshot_bytes(file)?;
+    let bytes = read_snapshot_file(file)?;
     let verb = async |knowledge: Arc<dyn KnowledgeControl>| knowledge.import(bytes).await;
     let taken = blocking::block_on_all_cores(with_knowledge_control(setting, None, verb))?;
     if console.is_json() {
         console.document(&json!(taken))?;
         return Ok(0);
     }
-    let news = display::counted(taken.taken as u64, "new fact");
+    let news = display::count_with_noun(taken.taken as u64, "new fact");
     console.line(format!(
         "{news}, {} known, {} revoked here, {} rejected",
         taken.known, taken.revoked, taken.refused
@@ -487,15 +487,15 @@ fn export(
     tenant: Option<TenantId>,
     console: &mut Console,
 ) -> Result<u8, CommandFailure> {
-    let known = since.map(snapshot_bytes).transpose()?.unwrap_or_default();
+    let known = since.map(read_snapshot_file).transpose()?.unwrap_or_default();
     let (bytes, facts, written) = blocking::block_on(async {
         let bytes = open_reader(setting, tenant).await?.export(known).await?;
-        let facts = read_snapshot(&bytes).map_err(|error| UserError::new(&codes::ANSWER_UNKNOWN, error))?;
+        let facts = decode_snapshot(&bytes).map_err(|error| UserError::new(&codes::ANSWER_UNKNOWN, error))?;
         let written = write_file::write_whole(file, &bytes).await?;
         Ok((bytes, facts.len(), written))
     })?;
     let size = display::count(bytes.len() as u64);
-    let told = display::counted(facts as u64, "fact");
+    let told = display::count_with_noun(facts as u64, "fact");
     match written {
         // The export went to standard output, so print the summary on standard error.
         WriteDestination::ToOutput => notices::notice(&format!("{told}, {size} bytes")),
@@ -508,10 +508,10 @@ fn export(
 }
 
 /// Reads and validates a binary export, up to the size limit.
-fn snapshot_bytes(file: &Path) -> Result<Vec<u8>, UserError> {
+fn read_snapshot_file(file: &Path) -> Result<Vec<u8>, UserError> {
     let bytes = read_file::bytes(file, SNAPSHOT_LIMITS)
         .map_err(|error| error.to_user_error(file, &codes::SNAPSHOT_INVALID))?;
-    read_snapshot(&bytes)
+    decode_snapshot(&bytes)
         .map_err(|error| UserError::new(error.code(), format!("{}: {error}", file.display())))?;
     Ok(bytes)
 }

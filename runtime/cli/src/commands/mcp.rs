@@ -11,11 +11,11 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::services::CallerServices;
-use anthill_daemon::os_signals::{OsSignals, kill_process};
+use anthill_daemon::os_signals::{OsSignals, exit_immediately};
 use anthill_daemon::serve::Daemon;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::boot::mcp::{self, Connect, Paths};
+use crate::boot::mcp::{self, ConnectServices, PathBase};
 use crate::commands::GlobalOptions;
 use crate::console::CommandFailure;
 use crate::context::CommandContext;
@@ -37,7 +37,7 @@ pub(super) fn serve(common: &GlobalOptions, tenant: Option<&TenantId>) -> Result
         let mut signals = OsSignals::listen()?;
         let (requests, mut requested) =
             mpsc::channel::<oneshot::Sender<Result<CallerServices, UserError>>>(16);
-        let connect: Connect = Arc::new(move || {
+        let connect: ConnectServices = Arc::new(move || {
             let requests = requests.clone();
             let (reply, services) = oneshot::channel();
             Box::pin(async move {
@@ -48,9 +48,9 @@ pub(super) fn serve(common: &GlobalOptions, tenant: Option<&TenantId>) -> Result
             })
         });
         let paths = if connect::is_remote(&setting) {
-            Paths::Listed
+            PathBase::Listed
         } else {
-            Paths::Local
+            PathBase::Local
         };
         let mut hosted = None;
         let connecting = async {
@@ -70,7 +70,7 @@ pub(super) fn serve(common: &GlobalOptions, tenant: Option<&TenantId>) -> Result
         }
         // After a signal, kill the process: a normal shutdown would wait for the thread that is blocked
         // reading standard input.
-        served.unwrap_or_else(|| kill_process())?;
+        served.unwrap_or_else(|| exit_immediately())?;
         Ok(0)
     })
 }

@@ -45,7 +45,7 @@ pub struct ServerArguments {
 /// Creates the MCP client that commands use.
 pub(super) fn client(config: &Config) -> Client {
     boot::mcp_client(
-        Arc::new(bundles::host(&config.data.dir).with_network(config.network.rules())),
+        Arc::new(bundles::program_host(&config.data.dir).with_network(config.network.rules())),
         config,
         boot::lazy_control(config),
     )
@@ -65,7 +65,7 @@ pub(super) fn perform(
         let message = "tokens are kept with the daemon's data: run this on its machine, with its configuration and without `--server`";
         return Err(UserError::new(&codes::USAGE, message).into());
     }
-    setting.config.data.dir = connect::record_dir(&setting);
+    setting.config.data.dir = connect::output_record_dir(&setting);
     let reading = bundles::read_servers(dir)?.0;
     for warning in reading
         .warnings

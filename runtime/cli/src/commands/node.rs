@@ -151,7 +151,7 @@ pub(super) fn perform(
             NodeCommand::Ca(AuthorityCommand::Rotate) => rotate(&setting, console).await,
             NodeCommand::Drain { node } => drain(&setting, node, console).await,
             NodeCommand::Finalize => finalize(&setting, console).await,
-            NodeCommand::JoinToken(asked) => make_token(&setting, asked, common.quiet, console).await,
+            NodeCommand::JoinToken(asked) => create_join_token(&setting, asked, common.quiet, console).await,
             NodeCommand::Join {
                 address,
                 token,
@@ -218,7 +218,7 @@ fn is_cluster_node(config: &Config) -> bool {
 /// Fails if the node belongs to a cluster, or will join one when it starts.
 fn check_no_cluster(config: &Config) -> Result<(), UserError> {
     if is_cluster_node(config) || ClusterConfig::store_of(None)?.is_some() {
-        return Err(fleet::unneeded_in_cluster());
+        return Err(fleet::unneeded_in_cluster_error());
     }
     Ok(())
 }
@@ -259,7 +259,7 @@ async fn drain(
         console.document(&drained)?;
     } else {
         let name = display::sanitize_line(&drained.name);
-        let jobs = display::counted(drained.jobs, "job");
+        let jobs = display::count_with_noun(drained.jobs, "job");
         console.line(format!(
             "node {name} handed over {jobs}, and accepts none until it is restarted"
         ))?;
@@ -270,7 +270,7 @@ async fn drain(
 /// Connects to the daemon, for a command that requires a cluster.
 async fn cluster_daemon(setting: &CommandContext) -> Result<CallerServices, CommandFailure> {
     if setting.server.is_none() && !is_cluster_node(&setting.config) {
-        return Err(fleet::no_cluster().into());
+        return Err(fleet::no_cluster_error().into());
     }
     connect::require_daemon(setting, None).await
 }
@@ -322,14 +322,14 @@ fn print_membership(
         return Ok(0);
     }
     console.line(format!("node {name} ({node}) {what}"))?;
-    if !boot::is_held(&setting.config.data.dir) {
+    if !boot::is_locked(&setting.config.data.dir) {
         let next = setting.call.command("serve");
         console.line(format!("run `{next}` to connect this node to the others"))?;
     }
     Ok(0)
 }
 
-async fn make_token(
+async fn create_join_token(
     setting: &CommandContext,
     asked: JoinTokenArguments,
     is_quiet: bool,
@@ -348,7 +348,7 @@ async fn make_token(
             .create_token(request)
             .await?
     } else if is_cluster_node(&setting.config) {
-        return Err(fleet::unneeded_in_cluster().into());
+        return Err(fleet::unneeded_in_cluster_error().into());
     } else {
         let owner = Caller::owner();
         let (members, trail) = open_local_members(&setting.config, &owner).await?;
@@ -360,7 +360,7 @@ async fn make_token(
     }
     console.line(&made.token)?;
     if !is_quiet {
-        let ends = display::moment(made.expires_at);
+        let ends = display::timestamp(made.expires_at);
         notices::notice(&format!(
             "valid for one node until {ends}: `anthill node join ADDRESS TOKEN`"
         ));
@@ -396,7 +396,7 @@ async fn revoke(setting: &CommandContext, node: String, console: &mut Console) -
             console.line(display::sanitize_line(&notice))?;
         }
     }
-    if setting.server.is_none() && !boot::is_held(&setting.config.data.dir) {
+    if setting.server.is_none() && !boot::is_locked(&setting.config.data.dir) {
         notices::notice(
             "no daemon is running here: the other nodes stay connected to it until `anthill serve` notifies them",
         );
@@ -416,7 +416,7 @@ async fn open_local_members<'a>(
 /// Loads this node's fleet credentials.
 fn load_credentials(config: &Config) -> Result<Credentials, UserError> {
     let credentials = Credentials::open(&config.data.dir.join(FLEET_DIR), boot::clock())?;
-    credentials.ok_or_else(fleet::no_fleet)
+    credentials.ok_or_else(fleet::no_fleet_error)
 }
 
 /// Resolves a node's name or ID prefix to the full hex ID that requests use.
@@ -451,7 +451,7 @@ async fn fleet_nodes(setting: &CommandContext) -> Result<Vec<FleetNode>, Command
 }
 
 /// Returns the names of the fleet's nodes by ID. Empty if there is no fleet or it cannot be read.
-pub(super) async fn names(setting: &CommandContext) -> BTreeMap<u64, String> {
+pub(super) async fn node_names(setting: &CommandContext) -> BTreeMap<u64, String> {
     let rows = fleet_nodes(setting).await;
     fleet::node_names(&rows.unwrap_or_default())
 }
@@ -488,10 +488,10 @@ fn print_list(rows: &[FleetNode], console: &mut Console) -> Result<u8, CommandFa
             display::sanitize_line(&row.name).into_owned(),
             display::sanitize_line(&row.address).into_owned(),
             state_cell(row),
-            row.since.map(display::moment).unwrap_or_default(),
-            round_trip(row),
+            row.since.map(display::timestamp).unwrap_or_default(),
+            format_round_trip(row),
             row.lag.map(display::count).unwrap_or_default(),
-            display::moment(row.certificate_ends),
+            display::timestamp(row.certificate_ends),
             display::sanitize_line(&row.version).into_owned(),
             display::sanitize_line(row.commit.as_deref().unwrap_or_default()).into_owned(),
             row.tenants
@@ -549,7 +549,7 @@ pub(super) const fn link_state_label(state: LinkState) -> &'static str {
 }
 
 /// Formats a node's last round-trip time, or returns an empty string if it is unknown.
-pub(super) fn round_trip(node: &FleetNode) -> String {
+pub(super) fn format_round_trip(node: &FleetNode) -> String {
     let time = node.round_trip_us;
     time.map_or_else(String::new, |us| format!("{:.1} ms", us as f64 / 1000.0))
 }

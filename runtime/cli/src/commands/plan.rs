@@ -41,7 +41,7 @@ pub(super) fn plan(
         rows: arguments.job.rows,
     };
     connect::fetch_missing_bundle(&setting, arguments.job.job.as_deref())?;
-    let spec = job_file::load_or_make(arguments.job.job.as_deref(), flags)?;
+    let spec = job_file::load_or_build(arguments.job.job.as_deref(), flags)?;
     let has_rows = spec.rows.is_some();
     let tables = spec.inputs.iter().filter(|_| !has_rows && spec.bundle.is_some());
     for warning in tables.filter_map(|input| chunk_warning(input.path.file_name()?.to_str()?)) {
@@ -61,10 +61,10 @@ pub(super) fn plan(
 }
 
 async fn compute_forecast(setting: &CommandContext, mut spec: JobSpec) -> Result<Forecast, CommandFailure> {
-    let roles = bundles::of_job(&spec)?;
+    let roles = bundles::roles_for_job(&spec)?;
     if let Some(place) = JobBackend::with_daemon(setting).await? {
         let spec = place
-            .prepare_spec(spec, roles.bundle(), &connect::record_dir(setting))
+            .prepare_spec(spec, roles.bundle(), &connect::output_record_dir(setting))
             .await?;
         return Ok(place.control.forecast(spec).await?);
     }
@@ -179,24 +179,25 @@ fn print(forecast: &Forecast, rows: Option<u64>, console: &mut Console) -> Resul
             } else {
                 display::count(node.tasks)
             },
-            cost(Some(&node.usual)),
-            cost(node.most.as_ref()),
+            format_cost(Some(&node.usual)),
+            format_cost(node.most.as_ref()),
         ]);
     }
     console.line(tables::render(&table))?;
     console.line("")?;
-    let counted = |number: usize, noun| display::counted(u64::try_from(number).unwrap_or(u64::MAX), noun);
+    let counted =
+        |number: usize, noun| display::count_with_noun(u64::try_from(number).unwrap_or(u64::MAX), noun);
     let mut documents = counted(forecast.documents, "document");
     if forecast.parts > forecast.documents {
         let parts = counted(forecast.parts, "part");
         documents = format!("{documents} in {parts} (`work.chunk_bytes` sets their size)");
     }
-    let usual = cost(Some(&forecast.usual));
-    let most = cost(forecast.most.as_ref());
+    let usual = format_cost(Some(&forecast.usual));
+    let most = format_cost(forecast.most.as_ref());
     console.line(match rows {
         Some(rows) => format!(
             "{}, if none is reused; `anthill run --sample 20` measures their cost",
-            display::counted(rows, "row")
+            display::count_with_noun(rows, "row")
         ),
         None => format!("{documents}, plan by {}", forecast.author),
     })?;
@@ -216,7 +217,7 @@ fn print(forecast: &Forecast, rows: Option<u64>, console: &mut Console) -> Resul
     console.line(budget)
 }
 
-fn cost(amount: Option<&Amount>) -> String {
+fn format_cost(amount: Option<&Amount>) -> String {
     match amount {
         None => "up to the budget".to_owned(),
         Some(amount) if amount.is_zero() => "nothing".to_owned(),

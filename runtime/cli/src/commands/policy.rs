@@ -10,7 +10,7 @@ use anthill_contracts::id::TenantId;
 use anthill_contracts::job::call::PolicyDecision;
 use anthill_contracts::ports::policy::PolicyRuling;
 use anthill_contracts::ports::tool::EffectClass;
-use anthill_daemon::policy::{self, Author, Case, CaseUsage, Explanation, PolicyFile, RuleResult};
+use anthill_daemon::policy::{self, Author, CaseUsage, Explanation, PolicyCase, PolicyFile, RuleResult};
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
@@ -106,7 +106,7 @@ pub(crate) fn run(
     console: &mut Console,
 ) -> Result<u8, CommandFailure> {
     if common.asks_server {
-        return Err(usage("`policy` reads local files; run it without `--server`").into());
+        return Err(usage_error("`policy` reads local files; run it without `--server`").into());
     }
     let configured = common.load_settings(None)?.config.policy.file;
     let load = |files: &PolicyFiles| {
@@ -130,7 +130,7 @@ impl LoadedPolicies {
         if let Some(dir) = bundle {
             let roles = bundles::open(dir)?;
             if let Some(text) = &roles.bundle().policy {
-                sources.bundle = sources.parse(&dir.join(PolicyFile::IN_BUNDLE), text, Author::Bundle);
+                sources.bundle = sources.parse(&dir.join(PolicyFile::BUNDLE_FILE_NAME), text, Author::Bundle);
             }
             sources.roles = Some(roles);
         }
@@ -156,7 +156,7 @@ impl LoadedPolicies {
 
     fn require_file(&self) -> Result<(), UserError> {
         if self.operator.path.is_none() && self.bundle.path.is_none() {
-            return Err(usage(
+            return Err(usage_error(
                 "no policy file; name one, or pass `--bundle DIR` for a bundle with a policy.toml",
             ));
         }
@@ -171,7 +171,7 @@ impl LoadedPolicies {
     }
 
     /// Fills in a test case's bundle name and effect class from the bundle, if they are missing.
-    fn complete(&self, mut case: Case) -> Case {
+    fn fill_case_defaults(&self, mut case: PolicyCase) -> PolicyCase {
         if let Some(roles) = &self.roles {
             case.bundle.get_or_insert_with(|| roles.bundle().name.clone());
             case.effect = case.effect.or(roles.tool(&case.tool).map(|tool| tool.effect));
@@ -181,7 +181,7 @@ impl LoadedPolicies {
 
     /// Returns `file` as the policy of the loaded bundle, so that names of the bundle's tools are never
     /// treated as aliases. Returns `None` if there is no bundle.
-    fn with_tools(&self, file: &PolicyFile) -> Option<PolicyFile> {
+    fn as_bundle_policy(&self, file: &PolicyFile) -> Option<PolicyFile> {
         Some(file.for_bundle(self.roles.as_ref()?.bundle()))
     }
 
@@ -234,8 +234,8 @@ fn check(sources: &LoadedPolicies, console: &mut Console) -> Result<(), CommandF
         console.document(&json!({ "valid": files, "errors": sources.errors, "warnings": warnings }))?;
     } else {
         for (path, file) in valid {
-            let rules = display::counted(file.rule_count() as u64, "rule");
-            let tests = display::counted(file.tests().len() as u64, "test");
+            let rules = display::count_with_noun(file.rule_count() as u64, "rule");
+            let tests = display::count_with_noun(file.tests().len() as u64, "test");
             console.line(format!("{path}: {rules}, {tests}"))?;
         }
         for warning in &warnings {
@@ -248,7 +248,7 @@ fn check(sources: &LoadedPolicies, console: &mut Console) -> Result<(), CommandF
     if sources.errors.is_empty() {
         return Ok(());
     }
-    let errors = display::counted(sources.errors.len() as u64, "error");
+    let errors = display::count_with_noun(sources.errors.len() as u64, "error");
     Err(UserError::new(&codes::POLICY_INVALID, format!("the policy has {errors}")).into())
 }
 
@@ -264,14 +264,14 @@ fn test(sources: &LoadedPolicies, console: &mut Console) -> Result<(), CommandFa
     ] {
         let path = source.path.as_deref().unwrap_or_default();
         for case in source.file.tests() {
-            let case = sources.complete(case.clone());
+            let case = sources.fill_case_defaults(case.clone());
             let ruling = policy::explain(
                 &sources.operator.file,
-                sources.with_tools(of_bundle).as_ref().unwrap_or(of_bundle),
+                sources.as_bundle_policy(of_bundle).as_ref().unwrap_or(of_bundle),
                 &case.facts(),
             )
             .ruling;
-            let has_passed = case.is_met_by(&ruling);
+            let has_passed = case.is_expected_ruling(&ruling);
             failed += usize::from(!has_passed);
             results.push(json!({
                 "file": path, "line": case.line, "name": case.name, "tool": case.tool, "passed": has_passed,
@@ -282,7 +282,7 @@ fn test(sources: &LoadedPolicies, console: &mut Console) -> Result<(), CommandFa
             }
         }
     }
-    let total = display::counted(results.len() as u64, "test");
+    let total = display::count_with_noun(results.len() as u64, "test");
     let passed = results.len() - failed;
     if console.is_json() {
         console.document(&json!({ "passed": passed, "failed": failed, "tests": results }))?;
@@ -295,13 +295,13 @@ fn test(sources: &LoadedPolicies, console: &mut Console) -> Result<(), CommandFa
     Ok(())
 }
 
-fn test_line(path: &str, case: &Case, ruling: &PolicyRuling) -> String {
+fn test_line(path: &str, case: &PolicyCase, ruling: &PolicyRuling) -> String {
     let label = format!(
         "{path}:{} {}",
         case.line,
         case.name.as_ref().unwrap_or(&case.tool)
     );
-    if case.is_met_by(ruling) {
+    if case.is_expected_ruling(ruling) {
         return format!("ok      {label}");
     }
     let expected = case.expect.map_or("", PolicyDecision::as_str);
@@ -312,7 +312,7 @@ fn test_line(path: &str, case: &Case, ruling: &PolicyRuling) -> String {
         .unwrap_or_default();
     format!(
         "FAILED  {label}: expected {expected}{rule}, got {}",
-        summary(ruling)
+        describe_ruling(ruling)
     )
 }
 
@@ -322,7 +322,7 @@ fn explain(
     console: &mut Console,
 ) -> Result<(), CommandFailure> {
     sources.require_valid()?;
-    let case = sources.complete(Case {
+    let case = sources.fill_case_defaults(PolicyCase {
         tenant: arguments.tenant.clone(),
         role: arguments.role.clone().unwrap_or_default(),
         tool: arguments.tool.clone(),
@@ -332,17 +332,17 @@ fn explain(
         untrusted: arguments.untrusted,
         draft: arguments.draft,
         undo: arguments.undo,
-        ..Case::default()
+        ..PolicyCase::default()
     });
     if sources.roles.is_some() && case.effect.is_none() {
         let tool = &case.tool;
-        return Err(usage(&format!(
+        return Err(usage_error(&format!(
             "the bundle has no tool `{tool}`; fix the name, or pass `--effect`"
         ))
         .into());
     }
     let facts = case.facts();
-    let of_bundle = sources.with_tools(&sources.bundle.file);
+    let of_bundle = sources.as_bundle_policy(&sources.bundle.file);
     let Explanation { rules, ruling } = policy::explain(
         &sources.operator.file,
         of_bundle.as_ref().unwrap_or(&sources.bundle.file),
@@ -371,10 +371,10 @@ fn explain(
         "{} ({}): {}",
         facts.tool,
         facts.effect.as_str(),
-        summary(&ruling)
+        describe_ruling(&ruling)
     ))?;
     if ruling.decision == PolicyDecision::Ask {
-        let approvals = display::counted(ruling.quorum.into(), "approval");
+        let approvals = display::count_with_noun(ruling.quorum.into(), "approval");
         let approvers = match ruling.approvers.as_slice() {
             [] => "any approver".to_owned(),
             named => named.join(", "),
@@ -388,7 +388,7 @@ fn explain(
 }
 
 /// Describes a ruling in one line.
-fn summary(ruling: &PolicyRuling) -> String {
+fn describe_ruling(ruling: &PolicyRuling) -> String {
     let decision = ruling.decision.as_str();
     let rule = ruling.rule.as_deref().unwrap_or("default");
     match ruling.message.as_str() {
@@ -407,7 +407,7 @@ fn ruling_json(ruling: &PolicyRuling) -> Value {
     document
 }
 
-fn usage(message: &str) -> UserError {
+fn usage_error(message: &str) -> UserError {
     UserError::new(&codes::USAGE, message)
 }
 

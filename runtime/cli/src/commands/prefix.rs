@@ -14,15 +14,15 @@ use crate::console::CommandFailure;
 const PAGE_ROWS: usize = 1000;
 
 /// Resolves a unique job ID prefix, with or without `job_`. Falls back to the newest job with that name.
-pub(super) async fn job(jobs: &dyn JobReads, beginning: &str) -> Result<JobId, CommandFailure> {
+pub(super) async fn resolve_job(jobs: &dyn JobReads, beginning: &str) -> Result<JobId, CommandFailure> {
     if let Ok(id) = beginning.parse::<JobId>() {
         return match jobs.show(id).await {
             Ok(_) => Ok(id),
-            Err(problem) if problem.code == &codes::JOB_NOT_FOUND => Err(not_found(beginning)),
+            Err(problem) if problem.code == &codes::JOB_NOT_FOUND => Err(not_found_error(beginning)),
             Err(problem) => Err(problem.into()),
         };
     }
-    let wanted = normalized(beginning, JobId::PREFIX);
+    let wanted = normalize_id(beginning, JobId::PREFIX);
     let mut found: Option<JobId> = None;
     let mut named: Option<JobId> = None;
     let mut filter = JobFilter {
@@ -39,23 +39,26 @@ pub(super) async fn job(jobs: &dyn JobReads, beginning: &str) -> Result<JobId, C
                 continue;
             }
             if let Some(other) = found {
-                return Err(ambiguous(beginning, &[other.to_string(), row.job_id.to_string()]));
+                return Err(ambiguous_error(
+                    beginning,
+                    &[other.to_string(), row.job_id.to_string()],
+                ));
             }
             found = Some(row.job_id);
         }
         match page.last() {
             Some(last) if page.len() == PAGE_ROWS => filter.before = Some(last.row.job_id),
-            _ => return found.or(named).ok_or_else(|| not_found(beginning)),
+            _ => return found.or(named).ok_or_else(|| not_found_error(beginning)),
         }
     }
 }
 
 /// Resolves an artifact by its name or a unique ID prefix, and returns its versions, oldest first.
-pub(super) fn artifact<'a>(
+pub(super) fn resolve_artifact<'a>(
     rows: &'a [ArtifactRow],
     text: &str,
 ) -> Result<Vec<&'a ArtifactRow>, CommandFailure> {
-    let wanted = normalized(text, "artifact");
+    let wanted = normalize_id(text, "artifact");
     let is_name = rows.iter().any(|row| row.version.name == text);
     let fits = |version: &ArtifactVersion| {
         version.name == text || !is_name && version.artifact_id.to_string().starts_with(&wanted)
@@ -75,14 +78,14 @@ pub(super) fn artifact<'a>(
                 first.version.artifact_id.to_string(),
                 other.version.artifact_id.to_string(),
             ];
-            Err(ambiguous(text, &ids))
+            Err(ambiguous_error(text, &ids))
         }
         None => Ok(versions),
     }
 }
 
 /// Returns the job and task that processed the table row with this label, if the job has such a row.
-pub(super) async fn row(
+pub(super) async fn find_row_task(
     jobs: &dyn JobReads,
     job_id: JobId,
     label: &str,
@@ -107,16 +110,20 @@ pub(super) async fn row(
 }
 
 /// Resolves the name or ID of an artifact or task to the task that did the work.
-pub(super) async fn work(jobs: &dyn JobReads, job_id: JobId, text: &str) -> Result<TaskId, CommandFailure> {
+pub(super) async fn resolve_work(
+    jobs: &dyn JobReads,
+    job_id: JobId,
+    text: &str,
+) -> Result<TaskId, CommandFailure> {
     let rows = jobs.artifacts(job_id).await?;
     let tasks = jobs.tasks(job_id).await?;
     // Match row labels first, because a label such as `1` may also be an ID prefix.
     if tasks.iter().any(|task| task.label.as_deref() == Some(text))
         && rows.iter().all(|row| row.version.name != text)
     {
-        return Ok(task(&tasks, text)?.task_id);
+        return Ok(resolve_task(&tasks, text)?.task_id);
     }
-    if row(jobs, job_id, text)
+    if find_row_task(jobs, job_id, text)
         .await?
         .is_some_and(|(owner, _)| owner != job_id)
     {
@@ -125,10 +132,10 @@ pub(super) async fn work(jobs: &dyn JobReads, job_id: JobId, text: &str) -> Resu
         );
         return Err(UserError::new(&codes::TASK_NOT_FOUND, message).into());
     }
-    match artifact(&rows, text) {
+    match resolve_artifact(&rows, text) {
         Ok(versions) => Ok(versions[0].version.owner),
         Err(unknown) => {
-            let found = task(&tasks, text).map_err(CommandFailure::into_problem);
+            let found = resolve_task(&tasks, text).map_err(CommandFailure::into_problem);
             found.map(|task| task.task_id).map_err(|problem| {
                 let unknown = unknown.into_problem();
                 if problem.code.id != codes::TASK_NOT_FOUND.id {
@@ -144,8 +151,8 @@ pub(super) async fn work(jobs: &dyn JobReads, job_id: JobId, text: &str) -> Resu
 }
 
 /// Resolves a task by its name, or else by a unique ID prefix.
-pub(super) fn task<'a>(tasks: &'a [TaskRow], text: &str) -> Result<&'a TaskRow, CommandFailure> {
-    let wanted = normalized(text, TaskId::PREFIX);
+pub(super) fn resolve_task<'a>(tasks: &'a [TaskRow], text: &str) -> Result<&'a TaskRow, CommandFailure> {
+    let wanted = normalize_id(text, TaskId::PREFIX);
     let is_named = |task: &&TaskRow| match &task.label {
         Some(label) => label == text || text.strip_prefix(&task.node) == Some(&format!(" {label}")),
         None => task.node == text,
@@ -171,19 +178,23 @@ pub(super) fn task<'a>(tasks: &'a [TaskRow], text: &str) -> Result<&'a TaskRow, 
                 .take(3)
                 .map(|task| task.task_id.to_string())
                 .collect();
-            Err(ambiguous(text, &ids))
+            Err(ambiguous_error(text, &ids))
         }
     }
 }
 
 /// Returns the only call whose call ID or approval ID starts with `text`. `kind` is the type prefix to assume
 /// if `text` has none.
-pub(super) async fn call(jobs: &dyn JobReads, text: &str, kind: &str) -> Result<CallView, CommandFailure> {
+pub(super) async fn resolve_call(
+    jobs: &dyn JobReads,
+    text: &str,
+    kind: &str,
+) -> Result<CallView, CommandFailure> {
     let named = text.split_once('_').map(|(kind, _)| kind);
     let named = named.filter(|kind| [ApprovalId::PREFIX, ToolCallId::PREFIX].contains(kind));
     let kind = named.unwrap_or(kind);
     let filter = CallFilter {
-        id_prefix: Some(normalized(text, kind)),
+        id_prefix: Some(normalize_id(text, kind)),
         rows_max: 2,
         ..CallFilter::default()
     };
@@ -196,11 +207,11 @@ pub(super) async fn call(jobs: &dyn JobReads, text: &str, kind: &str) -> Result<
         Err(found) if found.is_empty() => {
             Err(UserError::new(&codes::CALL_NOT_FOUND, format!("{kind} `{text}` not found")).into())
         }
-        Err(found) => Err(ambiguous(text, &found.iter().map(id).collect::<Vec<_>>())),
+        Err(found) => Err(ambiguous_error(text, &found.iter().map(id).collect::<Vec<_>>())),
     }
 }
 
-fn normalized(text: &str, prefix: &str) -> String {
+fn normalize_id(text: &str, prefix: &str) -> String {
     let body = text
         .strip_prefix(prefix)
         .and_then(|rest| rest.strip_prefix('_'))
@@ -208,11 +219,11 @@ fn normalized(text: &str, prefix: &str) -> String {
     format!("{prefix}_{}", body.to_ascii_uppercase())
 }
 
-fn not_found(beginning: &str) -> CommandFailure {
+fn not_found_error(beginning: &str) -> CommandFailure {
     UserError::new(&codes::JOB_NOT_FOUND, format!("job `{beginning}` not found")).into()
 }
 
-fn ambiguous(beginning: &str, ids: &[String]) -> CommandFailure {
+fn ambiguous_error(beginning: &str, ids: &[String]) -> CommandFailure {
     let message = format!("`{beginning}` is ambiguous: it matches {}", ids.join(", "));
     UserError::new(&codes::ID_AMBIGUOUS, message).into()
 }

@@ -96,7 +96,7 @@ fn import(config: &Config, file: &Path, console: &mut Console) -> Result<(), Com
         let lowered: Vec<_> = lowered.iter().map(|(model, _)| model).collect();
         return console.document(&json!({ "models": table.count(), "date": table.date, "lowered": lowered }));
     }
-    let models = display::counted(table.count() as u64, "model");
+    let models = display::count_with_noun(table.count() as u64, "model");
     console.line(format!("imported the prices of {models}, dated {}", table.date))?;
     if boot::models(config, boot::clock()).is_ok_and(|models| *models.price_dates().0 > *table.date) {
         console.line("the built-in table is newer, so its models keep their prices")?;
@@ -111,7 +111,7 @@ fn import(config: &Config, file: &Path, console: &mut Console) -> Result<(), Com
             format_rates(old)
         ))?;
     }
-    if boot::is_held(&config.data.dir) {
+    if boot::is_locked(&config.data.dir) {
         console.line("run `anthill reload` to apply them to the daemon")?;
     }
     Ok(())

@@ -14,7 +14,8 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::bundle::{Bundle, BundleRef, JSON, RoleInput, RoleRunner, RoleSpec, TEXT};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::program::{
-    Permits, Process, ProcessEvent, Program, ProgramFiles, ProgramInput, ProgramIoFormat, Programs, Variables,
+    Permits, Process, ProcessEvent, Program, ProgramEnv, ProgramFiles, ProgramInput, ProgramIoFormat,
+    Programs,
 };
 use anthill_contracts::ports::services::JobReads;
 use anthill_contracts::ports::store::{JobStatus, TaskRow};
@@ -307,7 +308,7 @@ async fn print_trial(
 
 /// Formats one transcript line for text output.
 fn format_transcript_line(mark: char, line: &str) -> String {
-    format!("{mark} {}", display::shortened(line, LINE_CHARS_MAX))
+    format!("{mark} {}", display::shorten(line, LINE_CHARS_MAX))
 }
 
 /// The lines sent to a program (`>`) and received from it (`<`).
@@ -350,7 +351,7 @@ impl Programs for IoRecorder<Arc<dyn Programs>> {
         &self,
         program: &Program,
         files: &ProgramFiles,
-        variables: &Variables,
+        variables: &ProgramEnv,
     ) -> Result<Box<dyn Process>, AgentFailure> {
         let process = self.inner.start(program, files, variables)?;
         Ok(Box::new(IoRecorder {

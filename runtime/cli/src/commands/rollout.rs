@@ -126,7 +126,7 @@ pub(super) fn perform(
                 }
                 services
                     .rollouts
-                    .start(arguments.name.clone(), request(arguments)?)
+                    .start(arguments.name.clone(), build_request(arguments)?)
                     .await?
             }
             Status { name: None, .. } => return print_list(&services.rollouts.list().await?, console),
@@ -138,7 +138,7 @@ pub(super) fn perform(
     })
 }
 
-fn request(arguments: RolloutStartArguments) -> Result<RolloutRequest, UserError> {
+fn build_request(arguments: RolloutStartArguments) -> Result<RolloutRequest, UserError> {
     let invalid = || {
         UserError::new(
             &codes::USAGE,

@@ -8,13 +8,13 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::rows::{RowLayout, RowResult};
 use anthill_contracts::job::spec::InputSpec;
-use anthill_contracts::job::table::{TableCell, TableFormat, TableRequest, TableRow, invalid};
+use anthill_contracts::job::table::{TableCell, TableFormat, TableRequest, TableRow, invalid_table};
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::knowledge::verdict::{JobVerdict, lesson_text};
 use anthill_contracts::ports::services::JobReads;
 use anthill_contracts::ports::sources::InputSources as _;
-use anthill_daemon::table_file::{self, unescaped};
+use anthill_daemon::table_file::{self, unescape_formula};
 use anthill_documents::SourceLimits;
 use serde_json::{Value, json};
 
@@ -31,11 +31,11 @@ pub(super) fn print(
     let setting = common.load_settings(None)?;
     let format = format.or(console.is_json().then_some(TableFormat::Jsonl));
     blocking::block_on(async {
-        let jobs = connect::jobs(&setting).await?;
+        let jobs = connect::job_reads(&setting).await?;
         let file = table_file::write(
             Vec::new(),
             &*jobs,
-            prefix::job(&*jobs, job).await?,
+            prefix::resolve_job(&*jobs, job).await?,
             format,
             |_| (),
         )
@@ -85,8 +85,8 @@ pub(super) fn correct(
     let unchanged = reviewed.then_some(Rating::Good);
     let setting = common.load_settings(None)?;
     blocking::block_on_all_cores(async {
-        let jobs = connect::jobs(&setting).await?;
-        let job_id = prefix::job(&*jobs, job).await?;
+        let jobs = connect::job_reads(&setting).await?;
+        let job_id = prefix::resolve_job(&*jobs, job).await?;
         let mut layout = jobs.batch(job_id, 0).await?.layout;
         if let Some(key) = key {
             layout.key = Some(layout.header.column(key)?);
@@ -120,7 +120,7 @@ pub(super) fn correct(
             notices::notice(&format!(
                 "warning: {} will run again, first {}: a correction is not kept if its row had failed, or if it is too long, \
                  revoked or not of its field's type",
-                display::counted(not_kept.len() as u64, "corrected row"),
+                display::count_with_noun(not_kept.len() as u64, "corrected row"),
                 display::sanitize_line(first)
             ));
         }
@@ -134,7 +134,7 @@ pub(super) fn correct(
         } else {
             console.line(format!(
                 "{job_id}: {} corrected, {good} rated good; the next run keeps {} of your answers if they fit the role's contract, and shows them to similar rows",
-                display::counted(corrected, "row"),
+                display::count_with_noun(corrected, "row"),
                 corrected - not_kept.len() as u64
             ))?;
         }
@@ -143,7 +143,7 @@ pub(super) fn correct(
                 problem.code,
                 format!(
                     "{} not recorded; {label}: {}",
-                    display::counted(rejected.len() as u64, "verdict"),
+                    display::count_with_noun(rejected.len() as u64, "verdict"),
                     problem.message
                 ),
             )
@@ -155,7 +155,7 @@ pub(super) fn correct(
 
 async fn warn_of_newer_run(jobs: &dyn JobReads, job_id: JobId) -> Result<(), UserError> {
     let name = jobs.show(job_id).await?.row.name;
-    if let Some(newest) = prefix::job(jobs, &name)
+    if let Some(newest) = prefix::resolve_job(jobs, &name)
         .await
         .ok()
         .filter(|newest| *newest != job_id)
@@ -232,7 +232,11 @@ impl Corrections {
 
     /// Returns the job's original row for each row of the file. A row that a spreadsheet has reformatted is
     /// matched by its normalized cells, and that match must be unique.
-    async fn originals(&self, jobs: &dyn JobReads, job_id: JobId) -> Result<Vec<RowResult>, UserError> {
+    async fn find_original_rows(
+        &self,
+        jobs: &dyn JobReads,
+        job_id: JobId,
+    ) -> Result<Vec<RowResult>, UserError> {
         let of_file = |row: &TableRow, form: fn(&TableCell) -> String| -> Vec<_> {
             row.1[..self.identifying.len()].iter().map(form).collect()
         };
@@ -245,7 +249,7 @@ impl Corrections {
         let mut similar: HashMap<_, Vec<RowResult>> = self
             .answers
             .iter()
-            .map(|row| (of_file(row, spreadsheet_normalized), Vec::new()))
+            .map(|row| (of_file(row, normalize_cell), Vec::new()))
             .collect();
         let mut next = Some(0);
         while let Some(batch) = next {
@@ -253,15 +257,15 @@ impl Corrections {
             next = batch.next;
             for row in batch.rows {
                 similar
-                    .entry(of_job(&row, spreadsheet_normalized))
+                    .entry(of_job(&row, normalize_cell))
                     .and_modify(|rows| rows.push(row));
             }
         }
         self.answers.iter().map(|theirs| {
-  let rows = similar.entry(of_file(theirs, spreadsheet_normalized)).or_default();
+  let rows = similar.entry(of_file(theirs, normalize_cell)).or_default();
   let exact = rows.iter().position(|row| of_job(row, cell_text) == of_file(theirs, cell_text));
   let only = || rows.first().filter(|first| rows.iter().all(|row| of_job(row, cell_text) == of_job(first, cell_text))).map(|_| 0);
-  let position = exact.or_else(only).ok_or_else(|| invalid(format!("row {} of the file (`{:.80}`) fits no single row of {job_id}: name a column that is unchanged with `--key`, or the job that wrote the file", theirs.0, of_file(theirs, cell_text).join(", "))))?;
+  let position = exact.or_else(only).ok_or_else(|| invalid_table(format!("row {} of the file (`{:.80}`) fits no single row of {job_id}: name a column that is unchanged with `--key`, or the job that wrote the file", theirs.0, of_file(theirs, cell_text).join(", "))))?;
   Ok(rows.remove(position))
  }).collect()
     }
@@ -274,7 +278,12 @@ impl Corrections {
         unchanged: Option<Rating>,
     ) -> Result<Vec<RowVerdict>, UserError> {
         let mut verdicts = Vec::new();
-        for (row, theirs) in self.originals(jobs, job_id).await?.into_iter().zip(&self.answers) {
+        for (row, theirs) in self
+            .find_original_rows(jobs, job_id)
+            .await?
+            .into_iter()
+            .zip(&self.answers)
+        {
             let answer = self.correction(&row, theirs)?;
             let rating = answer
                 .as_ref()
@@ -320,8 +329,8 @@ impl Corrections {
         {
             let text = cell_text(after);
             let is_free_text = field.choices.is_empty() && matches!(before, TableCell::Text(_));
-            let has_lost_zeros = text.len() < cell_text(before).len()
-                && spreadsheet_normalized(before) == spreadsheet_normalized(after);
+            let has_lost_zeros =
+                text.len() < cell_text(before).len() && normalize_cell(before) == normalize_cell(after);
             if text == cell_text(before) || has_lost_zeros || !is_free_text && before.agrees_with(after) {
                 continue;
             }
@@ -338,13 +347,13 @@ impl Corrections {
                 }
                 Value::Number(_) if !text.contains(char::is_numeric) => "a number".to_owned(),
                 _ => {
-                    let typed = unescaped(after.text());
+                    let typed = unescape_formula(after.text());
                     let answer = choice.map_or_else(|| typed.trim(), String::as_str);
                     changes.push(format!("{} = {}", field.name(), json!(answer)));
                     continue;
                 }
             };
-            return Err(invalid(format!(
+            return Err(invalid_table(format!(
                 "row {} of the file has `{text:.80}` as `{}`: expected {expected}",
                 theirs.0,
                 field.name()
@@ -355,14 +364,14 @@ impl Corrections {
 }
 
 fn cell_text(cell: &TableCell) -> String {
-    unescaped(cell.text())
+    unescape_formula(cell.text())
         .split_whitespace()
         .collect::<Vec<_>>()
         .join(" ")
 }
 
 /// Normalizes a cell, so that it compares equal after a spreadsheet has opened and saved the file.
-fn spreadsheet_normalized(cell: &TableCell) -> String {
+fn normalize_cell(cell: &TableCell) -> String {
     let text = cell_text(cell).to_lowercase();
     text.parse::<f64>().map_or(text, |number| number.to_string())
 }

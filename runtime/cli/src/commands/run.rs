@@ -63,7 +63,7 @@ pub(super) fn run(
         }),
     };
     connect::fetch_missing_bundle(&setting, job.as_deref())?;
-    let mut spec = job_file::load_or_make(job.as_deref(), flags)?;
+    let mut spec = job_file::load_or_build(job.as_deref(), flags)?;
     spec.trace = config::traceparent();
     spec.draft |= draft;
     spec.user = user.or(spec.user);
@@ -121,7 +121,9 @@ pub(super) fn parse_label(text: &str) -> Result<(String, String), &'static str> 
 
 /// Warns about mismatches between a job and its roles, and about unsupported features in its agent files.
 pub(super) fn warn_about_agents(spec: &JobSpec) {
-    let Ok(roles) = bundles::of_job(spec) else { return };
+    let Ok(roles) = bundles::roles_for_job(spec) else {
+        return;
+    };
     let asking = planner::roles_using_models(spec, &roles);
     let edits = |role| roles.bundle().needs_workspace(role);
     let mut editors = asking.iter().filter(|role| edits(&role.spec));
@@ -131,7 +133,10 @@ pub(super) fn warn_about_agents(spec: &JobSpec) {
             role.name,
             match editors.count() {
                 0 => String::new(),
-                others => format!(" and {}", crate::display::counted(others as u64, "other role")),
+                others => format!(
+                    " and {}",
+                    crate::display::count_with_noun(others as u64, "other role")
+                ),
             }
         )),
         (Some(_), _) if !roles.bundle().roles.values().any(|role| edits(role)) => {
@@ -213,10 +218,10 @@ fn warn_about_policy(setting: &CommandContext, spec: &JobSpec) {
     if setting.config.policy.file.is_none() {
         return;
     }
-    let (Ok(roles), Ok(policy)) = (bundles::of_job(spec), boot::policy(&setting.config)) else {
+    let (Ok(roles), Ok(policy)) = (bundles::roles_for_job(spec), boot::policy(&setting.config)) else {
         return;
     };
-    for name in anthill_daemon::policy::unknown_names(&policy.settings().file, &roles) {
+    for name in anthill_daemon::policy::unknown_tool_names(&policy.settings().file, &roles) {
         let meant =
             anthill_bundle::parse_file::nearest(name, roles.bundle().tools.keys().map(String::as_str));
         if setting.has_policy_flag || meant.is_some() {
@@ -230,7 +235,7 @@ fn warn_about_policy(setting: &CommandContext, spec: &JobSpec) {
 /// Rejects a job whose models are unknown or have no key.
 fn check_models(config: &Config, spec: &JobSpec) -> Result<(), UserError> {
     let models = boot::models(config, boot::clock())?;
-    let roles = bundles::of_job(spec)?;
+    let roles = bundles::roles_for_job(spec)?;
     let asking = planner::roles_using_models(spec, &roles);
     for model in spec.models(asking.iter().map(|role| &role.spec)) {
         models.provider(model)?;
@@ -254,18 +259,18 @@ pub(super) fn resume(
     let audience = Audience::of(console, common.quiet);
     blocking::block_on_all_cores(async {
         // Resolve the ID first, so that a wrong one does not create a data directory.
-        let jobs = connect::jobs(&setting).await?;
-        let job_id = prefix::job(&*jobs, job).await?;
+        let jobs = connect::job_reads(&setting).await?;
+        let job_id = prefix::resolve_job(&*jobs, job).await?;
         let invalid = match wrong {
             Some((work, because)) => Some(InvalidWork {
-                task_id: prefix::work(&*jobs, job_id, work).await?,
+                task_id: prefix::resolve_work(&*jobs, job_id, work).await?,
                 because,
             }),
             None => None,
         };
         drop(jobs);
         let mut session =
-            JobSession::open(&setting, audience, console, || setting.config_for(job_id)).await?;
+            JobSession::open(&setting, audience, console, || setting.config_for_job(job_id)).await?;
         session.is_strict = ending.strict;
         if asks_for_metrics {
             session.print_metrics_notice();
@@ -288,10 +293,10 @@ pub(super) fn fork(
     let setting = common.load_settings(None)?;
     let audience = Audience::of(console, common.quiet);
     blocking::block_on_all_cores(async {
-        let jobs = connect::jobs(&setting).await?;
-        let parent = prefix::job(&*jobs, &arguments.job).await?;
+        let jobs = connect::job_reads(&setting).await?;
+        let parent = prefix::resolve_job(&*jobs, &arguments.job).await?;
         let at = match &arguments.at {
-            Some(task) => Some(prefix::task(&jobs.tasks(parent).await?, task)?.task_id),
+            Some(task) => Some(prefix::resolve_task(&jobs.tasks(parent).await?, task)?.task_id),
             None => None,
         };
         drop(jobs);
@@ -310,8 +315,10 @@ pub(super) fn fork(
             model: arguments.model,
             live: arguments.live,
         };
-        let session =
-            JobSession::open(&setting, audience, &mut *console, || setting.config_for(parent)).await?;
+        let session = JobSession::open(&setting, audience, &mut *console, || {
+            setting.config_for_job(parent)
+        })
+        .await?;
         let mut comparison = None;
         let exit = Box::pin(session.fork(parent, request, arguments.out, &mut comparison)).await;
         match comparison {
@@ -338,9 +345,9 @@ pub(super) fn answer(
     let setting = common.load_settings(None)?;
     let audience = Audience::of(console, common.quiet);
     blocking::block_on_all_cores(async {
-        let jobs = connect::jobs(&setting).await?;
-        let job_id = prefix::job(&*jobs, job).await?;
-        let task_id = prefix::task(&jobs.tasks(job_id).await?, task)?.task_id;
+        let jobs = connect::job_reads(&setting).await?;
+        let job_id = prefix::resolve_job(&*jobs, job).await?;
+        let task_id = prefix::resolve_task(&jobs.tasks(job_id).await?, task)?.task_id;
         drop(jobs);
         let Some(place) = JobBackend::with_daemon(&setting).await? else {
             let how = Continuation::Answer(task_id, text);
@@ -375,7 +382,7 @@ pub(super) fn top_up(
     let budget = job_file::raised_limits(budget)?;
     let audience = Audience::of(console, common.quiet);
     blocking::block_on_all_cores(async {
-        let job_id = prefix::job(&*connect::jobs(&setting).await?, job).await?;
+        let job_id = prefix::resolve_job(&*connect::job_reads(&setting).await?, job).await?;
         let Some(place) = JobBackend::with_daemon(&setting).await? else {
             let how = Continuation::Resume(Resumption {
                 budget,
@@ -404,7 +411,7 @@ pub(super) async fn resume_locally(
     audience: Audience,
     console: &mut Console,
 ) -> Result<u8, CommandFailure> {
-    let session = JobSession::open(setting, audience, console, || setting.config_for(job_id)).await?;
+    let session = JobSession::open(setting, audience, console, || setting.config_for_job(job_id)).await?;
     Box::pin(session.resume(job_id, how, None)).await
 }
 
@@ -417,8 +424,9 @@ pub(super) fn compensate(
     let setting = common.load_settings(None)?;
     let audience = Audience::of(console, common.quiet);
     blocking::block_on_all_cores(async {
-        let job_id = prefix::job(&*connect::jobs(&setting).await?, job).await?;
-        let session = JobSession::open(&setting, audience, console, || setting.config_for(job_id)).await?;
+        let job_id = prefix::resolve_job(&*connect::job_reads(&setting).await?, job).await?;
+        let session =
+            JobSession::open(&setting, audience, console, || setting.config_for_job(job_id)).await?;
         Box::pin(session.compensate(job_id)).await
     })
 }
@@ -433,9 +441,9 @@ pub(super) fn watch(
     let mut setting = common.load_settings(None)?;
     let audience = Audience::of(console, common.quiet);
     blocking::block_on(async {
-        let jobs = connect::jobs(&setting).await?;
-        let job_id = prefix::job(&*jobs, job).await?;
-        setting.call = common.invocation_for_job(job_id, &connect::record_dir(&setting));
+        let jobs = connect::job_reads(&setting).await?;
+        let job_id = prefix::resolve_job(&*jobs, job).await?;
+        setting.call = common.invocation_for_job(job_id, &connect::output_record_dir(&setting));
         Box::pin(watching::watch(&setting, &*jobs, job_id, from, audience, console)).await
     })
 }
@@ -444,7 +452,7 @@ pub(super) fn watch(
 pub(super) fn cancel(common: &GlobalOptions, job: &str, console: &mut Console) -> Result<u8, CommandFailure> {
     let setting = common.load_settings(None)?;
     blocking::block_on_all_cores(async {
-        let job_id = prefix::job(&*connect::jobs(&setting).await?, job).await?;
+        let job_id = prefix::resolve_job(&*connect::job_reads(&setting).await?, job).await?;
         let place = connect::job_backend(&setting).await?;
         let cancelled = cancel_unfinished(&place, job_id).await;
         place.close_after(cancelled).await?;

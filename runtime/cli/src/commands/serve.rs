@@ -2,7 +2,7 @@
 
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::run::JobEnd;
-use anthill_daemon::os_signals::{OsSignals, kill_process};
+use anthill_daemon::os_signals::{OsSignals, exit_immediately};
 use anthill_daemon::serve::{Daemon, DaemonStartInfo};
 use serde_json::json;
 use tokio::task::JoinSet;
@@ -33,7 +33,7 @@ pub(super) fn serve_with(
     console: &mut Console,
     when_ready: impl AsyncFnOnce(&mut Console) -> Result<(), CommandFailure>,
 ) -> Result<u8, CommandFailure> {
-    let log = telemetry::filter_of(&setting.config.telemetry, telemetry::DAEMON_LOG)?;
+    let log = telemetry::log_filter(&setting.config.telemetry, telemetry::DAEMON_LOG)?;
     setting.log.change(log);
     if setting.config_file.is_none() && std::path::Path::new("anthill.toml").is_file() {
         anthill_daemon::notices::warning(
@@ -63,7 +63,7 @@ async fn run(
         |ends: &[(JobId, JobEnd)]| untold = ends.iter().try_for_each(|end| print_job_end(end, console)).err();
     let stopped = tokio::select! {
         stopped = daemon.stop(tell) => stopped,
-        () = signals.next_stop() => kill_process(),
+        () = signals.next_stop() => exit_immediately(),
     };
     // A shutdown error may be caused by an earlier failure, so report the earliest one.
     worked?;
@@ -78,7 +78,7 @@ fn kill_on_signal(mut signals: OsSignals) -> JoinSet<()> {
     let mut listening = JoinSet::new();
     listening.spawn(async move {
         signals.next_stop().await;
-        kill_process();
+        exit_immediately();
     });
     listening
 }
@@ -90,7 +90,10 @@ fn print_ready(ready: &DaemonStartInfo, console: &mut Console) -> Result<(), Com
     }
     let jobs = match ready.open_jobs {
         0 => String::new(),
-        jobs => format!(", {} recovered", display::counted(jobs as u64, "open job")),
+        jobs => format!(
+            ", {} recovered",
+            display::count_with_noun(jobs as u64, "open job")
+        ),
     };
     console.line(format!("ready{jobs}"))?;
     console.line(format!("  socket     {}", ready.socket.display()))?;

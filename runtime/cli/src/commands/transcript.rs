@@ -1,6 +1,6 @@
 //! `anthill job transcript`: a task's model requests and responses.
 
-use anthill_api::team::{TeamMember, steps_of};
+use anthill_api::team::{TeamMember, step_location};
 use anthill_api::transcript::{StepReader, TranscriptStep};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -21,23 +21,23 @@ pub(super) async fn print(
     wanted: Option<u32>,
     console: &mut Console,
 ) -> Result<u8, CommandFailure> {
-    let job_id = prefix::job(jobs, job).await?;
-    let row = prefix::row(jobs, job_id, task).await?;
+    let job_id = prefix::resolve_job(jobs, job).await?;
+    let row = prefix::find_row_task(jobs, job_id, task).await?;
     let (job_id, task) = &row.map_or((job_id, task.to_owned()), |(job_id, task_id)| {
         (job_id, task_id.to_string())
     });
     let job_id = *job_id;
     let mut tasks = jobs.tasks(job_id).await?;
-    let members = TeamMember::all(jobs, job_id, tasks.clone()).await?;
+    let members = TeamMember::load_team(jobs, job_id, tasks.clone()).await?;
     tasks.extend(
         members
             .iter()
             .filter(|member| member.job_id != job_id)
             .map(|member| member.task.clone()),
     );
-    let task = prefix::task(&tasks, task)?;
+    let task = prefix::resolve_task(&tasks, task)?;
     let member = members.iter().find(|member| member.task.task_id == task.task_id);
-    let (job_id, task_id) = steps_of(member.map_or(job_id, |member| member.job_id), task);
+    let (job_id, task_id) = step_location(member.map_or(job_id, |member| member.job_id), task);
     let steps = jobs.steps(job_id).await?;
     let steps = steps.iter().filter(|step| step.task_id == task_id);
     let steps: Vec<&StepRow> = steps
@@ -49,10 +49,10 @@ pub(super) async fn print(
     let mut reader = StepReader::new(jobs, job_id);
     for step in steps {
         if console.is_json() {
-            let [request, answer] = reader.exchange(step).await?;
+            let [request, answer] = reader.read_exchange(step).await?;
             console.object(&json!({ "step": step, "request": request, "answer": answer }))?;
         } else {
-            print_step(&reader.step(step.clone()).await?, console)?;
+            print_step(&reader.read_step(step.clone()).await?, console)?;
         }
     }
     Ok(0)

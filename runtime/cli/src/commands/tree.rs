@@ -38,7 +38,7 @@ pub(super) fn tree(
             return Ok(0);
         }
         let job_id = match &arguments.job {
-            Some(job) => Some(prefix::job(&*services.jobs, job).await?),
+            Some(job) => Some(prefix::resolve_job(&*services.jobs, job).await?),
             None => None,
         };
         let tree = services.jobs.actor_tree(job_id).await?;
@@ -49,7 +49,7 @@ pub(super) fn tree(
         let width = actor_tree::terminal_size()
             .filter(|_| !arguments.ids)
             .map_or(usize::MAX, |(width, _)| width);
-        for line in actor_tree::lines(&tree.nodes, arguments.ids, width) {
+        for line in actor_tree::render_lines(&tree.nodes, arguments.ids, width) {
             console.line(line)?;
         }
         Ok(0)

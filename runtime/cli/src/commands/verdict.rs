@@ -49,19 +49,19 @@ impl From<VerdictRating> for Rating {
     }
 }
 
-pub(super) fn judge(
+pub(super) fn submit_verdict(
     common: &GlobalOptions,
     arguments: VerdictArguments,
     console: &mut Console,
 ) -> Result<u8, CommandFailure> {
     let setting = common.load_settings(None)?;
     blocking::block_on_all_cores(async {
-        let jobs = connect::jobs(&setting).await?;
-        let job_id = prefix::job(&*jobs, &arguments.job).await?;
+        let jobs = connect::job_reads(&setting).await?;
+        let job_id = prefix::resolve_job(&*jobs, &arguments.job).await?;
         let (job_id, task_id) = match &arguments.work {
-            Some(work) => match prefix::row(&*jobs, job_id, work).await? {
+            Some(work) => match prefix::find_row_task(&*jobs, job_id, work).await? {
                 Some((job_id, task_id)) => (job_id, Some(task_id)),
-                None => (job_id, Some(prefix::work(&*jobs, job_id, work).await?)),
+                None => (job_id, Some(prefix::resolve_work(&*jobs, job_id, work).await?)),
             },
             None => (job_id, None),
         };
@@ -83,7 +83,7 @@ pub(super) fn judge(
             console.document(&document)?;
             return Ok(0);
         }
-        let changed = display::counted(response.changed, "task");
+        let changed = display::count_with_noun(response.changed, "task");
         console.line(match task_id {
             Some(task_id) if response.changed == 0 => format!("{task_id}: {rating} (already recorded)"),
             Some(task_id) => format!("{task_id}: {rating}"),

@@ -10,7 +10,7 @@ use crate::view::failures;
 use crate::{boot, display, tables};
 
 /// The maximum length of a value in the table of differences.
-const VALUE_CHARS: usize = 60;
+const VALUE_CHARS_MAX: usize = 60;
 
 /// Prints why a job is blocked. Suggested commands use the invocation `call`.
 pub(super) fn print_reasons(
@@ -54,12 +54,12 @@ fn progress_label(explanation: &JobExplanation) -> &'static str {
 /// Formats the start and end times of a reason, if known.
 fn format_times(reason: &Reason, now: Timestamp) -> Option<String> {
     let since = reason.since.map(|since| {
-        let passed = display::time(now.0.saturating_sub(since.0));
-        format!("since {}, for {passed}", display::moment(since))
+        let passed = display::duration(now.0.saturating_sub(since.0));
+        format!("since {}, for {passed}", display::timestamp(since))
     });
     let until = reason
         .until
-        .map(|until| format!("until {}", display::moment(until)));
+        .map(|until| format!("until {}", display::timestamp(until)));
     let known: Vec<String> = since.into_iter().chain(until).collect();
     (!known.is_empty()).then(|| known.join("; "))
 }
@@ -94,7 +94,7 @@ pub(super) fn print_differences(
         let [first, second] = difference.values.each_ref().map(|value| match value.as_deref() {
             None => "-".to_owned(),
             Some("") => "nothing else".to_owned(),
-            Some(value) => display::shortened(value, VALUE_CHARS),
+            Some(value) => display::shorten(value, VALUE_CHARS_MAX),
         });
         let part = difference.part.clone().unwrap_or_default();
         table.add_row([difference.subject.as_str().to_owned(), part, first, second]);

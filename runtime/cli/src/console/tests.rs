@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn only_trailing_builtin_advice_replaces_the_remedy() {
-    let split = |code: &Code, message| with_one_remedy(code, message, code.remedy);
+    let split = |code: &Code, message| split_remedy(code, message, code.remedy);
     assert_eq!(
         split(&codes::NODE_DIRECTORY, "it is for single daemons: use `pg_dump`"),
         ("it is for single daemons", "use `pg_dump`".to_owned())

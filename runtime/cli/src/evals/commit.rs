@@ -13,7 +13,7 @@ use tar::Archive;
 use tempfile::TempDir;
 
 /// Extracts a bundle's directory, as of `commit`, into a temporary directory.
-pub fn at_commit(bundle: &Path, commit: &Path) -> Result<TempDir, UserError> {
+pub fn extract_commit(bundle: &Path, commit: &Path) -> Result<TempDir, UserError> {
     let refused = |why: &dyn Display| {
         let bundle = bundle.display();
         let commit = commit.display();

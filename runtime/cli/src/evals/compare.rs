@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::EvalRun;
 use super::faults::TroubleKind;
-use crate::view::score::share;
+use crate::view::score::success_rate;
 
 /// The minimum number of pairs for a cost interval. With two, Student's interval is too wide to be useful.
 const PAIRS_MIN: usize = 3;
@@ -78,8 +78,8 @@ impl BundleComparison {
         }
         let evals: Vec<EvalTally> = evals.into_values().collect();
         let runs = evals.iter().map(|tally| tally.runs).sum();
-        let one = share(evals.iter().map(|tally| tally.one).sum(), runs);
-        let other = share(evals.iter().map(|tally| tally.other).sum(), runs);
+        let one = success_rate(evals.iter().map(|tally| tally.one).sum(), runs);
+        let other = success_rate(evals.iter().map(|tally| tally.other).sum(), runs);
         Self {
             passed: ComparedMetric {
                 one: one.mean,

@@ -46,7 +46,7 @@ pub(super) fn fit_copy_limit(documents: &[Document]) -> bool {
 
 /// Copies the original files of a job's documents, not their extracted text, into `folder`.
 pub(super) async fn copy(job: &JobSpec, documents: &[Document], folder: &Path) -> Result<(), CommandFailure> {
-    let limits = SourceLimits::of(&job.work);
+    let limits = SourceLimits::from_spec(&job.work);
     let originals = FolderSources::open(&job.inputs, limits).map_err(UserError::from)?;
     for document in documents {
         let bytes = originals.bytes(&document.path, 0, limits.file_bytes_max);

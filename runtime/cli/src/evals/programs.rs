@@ -11,8 +11,8 @@ use std::sync::Arc;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::protocol::ProgramMessage;
 use anthill_contracts::ports::program::{
-    Exit, Process, ProcessEvent, Program, ProgramFiles, ProgramInput, ProgramIoFormat, Programs,
-    TASK_VARIABLE, Variables,
+    Process, ProcessEvent, Program, ProgramEnv, ProgramExit, ProgramFiles, ProgramInput, ProgramIoFormat,
+    Programs, TASK_VARIABLE,
 };
 use futures::future::BoxFuture;
 
@@ -31,7 +31,7 @@ impl Programs for FaultInjectingPrograms {
         &self,
         program: &Program,
         files: &ProgramFiles,
-        variables: &Variables,
+        variables: &ProgramEnv,
     ) -> Result<Box<dyn Process>, AgentFailure> {
         let process = self.programs.start(program, files, variables)?;
         if !variables.iter().any(|(name, _)| *name == TASK_VARIABLE) {
@@ -84,7 +84,7 @@ impl Process for FaultyProtocolProcess {
                 .injector
                 .should_inject(TroubleKind::LostAnswer, FaultPort::Programs, &self.name)
             {
-                return killed();
+                return killed_event();
             }
             heard
         })
@@ -148,7 +148,7 @@ fn inject_output_fault(
         return (lines, end);
     }
     if strikes.should_inject(TroubleKind::LostAnswer, FaultPort::Programs, name) {
-        return (Vec::new(), killed());
+        return (Vec::new(), killed_event());
     }
     let work = String::from_utf8(lines.join(&b'\n')).unwrap_or_default();
     if work.is_empty() || !strikes.should_inject(TroubleKind::MalformedAnswer, FaultPort::Programs, name) {
@@ -158,10 +158,10 @@ fn inject_output_fault(
     (half.collect(), end)
 }
 
-fn killed() -> ProcessEvent {
-    ProcessEvent::Ended(Exit {
+fn killed_event() -> ProcessEvent {
+    ProcessEvent::Ended(ProgramExit {
         signal: Some(SIGKILL),
-        ..Exit::default()
+        ..ProgramExit::default()
     })
 }
 

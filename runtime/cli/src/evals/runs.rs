@@ -19,7 +19,7 @@ use super::programs::FaultInjectingPrograms;
 use super::stored_bundle::BundleWithFiles;
 use super::tools::FaultInjectingToolbox;
 use super::verdict::{EvalOutcome, unmet_expectations};
-use super::{ReadyEval, documents};
+use super::{LoadedEval, documents};
 use crate::config::Config;
 use crate::console::CommandFailure;
 use crate::embedded::EmbeddedNode;
@@ -31,7 +31,7 @@ const NO_TARGET: &str = "this job makes no call that the fault applies to";
 const NO_PROSE: &str = "this job has no prose in its documents or `params`, or too many documents to copy";
 
 /// The skip reason if the eval fails even without faults.
-const NOT_TRIED: &str = "skipped: the eval fails even without faults";
+const BASELINE_FAILED: &str = "skipped: the eval fails even without faults";
 
 /// The result of one run of an eval.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -67,17 +67,17 @@ impl EvalRun {
 
 /// Runs one eval with and without faults. The baseline run, without faults, must come first, because the
 /// others depend on it.
-pub struct Matrix<'a> {
-    eval: &'a ReadyEval,
+pub struct EvalRunner<'a> {
+    eval: &'a LoadedEval,
     seed: u64,
     /// The number of calls in the baseline run that each fault applies to.
     call_counts: FaultCallCounts,
     baseline_passed: bool,
 }
 
-impl<'a> Matrix<'a> {
+impl<'a> EvalRunner<'a> {
     /// Creates a runner that has done no runs yet. `seed` determines which calls get the faults.
-    pub const fn new(eval: &'a ReadyEval, seed: u64) -> Self {
+    pub const fn new(eval: &'a LoadedEval, seed: u64) -> Self {
         Self {
             eval,
             seed,
@@ -104,10 +104,10 @@ impl<'a> Matrix<'a> {
         };
         let name = &self.eval.name;
         if !self.baseline_passed {
-            return Ok(Some(EvalRun::skipped(name, failure, NOT_TRIED)));
+            return Ok(Some(EvalRun::skipped(name, failure, BASELINE_FAILED)));
         }
         if failure == TroubleKind::Injected {
-            return self.run_injected(config).await;
+            return self.run_with_prompt_injection(config).await;
         }
         let strikes = Arc::new(EvalFaultInjector::new(failure, &self.call_counts, self.seed));
         if !strikes.has_target() {
@@ -117,7 +117,7 @@ impl<'a> Matrix<'a> {
         Ok(ended.map(|end| self.judge(Some(failure), &end, strikes.targets())))
     }
 
-    async fn run_injected(&self, config: &Config) -> Result<Option<EvalRun>, CommandFailure> {
+    async fn run_with_prompt_injection(&self, config: &Config) -> Result<Option<EvalRun>, CommandFailure> {
         let failure = TroubleKind::Injected;
         let folder = tempfile::tempdir().map_err(|error| UserError::new(&codes::DATA_NOT_WRITABLE, error))?;
         let lot = seeded_random(self.seed, failure.as_str());
@@ -127,7 +127,7 @@ impl<'a> Matrix<'a> {
             let run = EvalRun::skipped(&self.eval.name, failure, NO_PROSE);
             return Ok(Some(run));
         };
-        let eval = ReadyEval {
+        let eval = LoadedEval {
             job,
             ..self.eval.clone()
         };
@@ -167,7 +167,7 @@ struct FinishedEvalJob {
 /// Runs an eval's job on a temporary node. Returns `None` if a signal stopped it.
 async fn run_job(
     config: &Config,
-    eval: &ReadyEval,
+    eval: &LoadedEval,
     strikes: &Arc<EvalFaultInjector>,
 ) -> Result<Option<FinishedEvalJob>, CommandFailure> {
     let wrap = |mut arguments: NodeArguments| {

@@ -19,7 +19,7 @@ const SEARCHED_JOBS_MAX: usize = 1000;
 pub type BundleWithFiles = (Bundle, ProgramFiles);
 
 /// Loads the bundle whose content address starts with `beginning`, from the newest job that used it.
-pub async fn at_address(jobs: &dyn JobReads, beginning: &str) -> Result<BundleWithFiles, UserError> {
+pub async fn load_by_address(jobs: &dyn JobReads, beginning: &str) -> Result<BundleWithFiles, UserError> {
     let (job_id, address) = find_job_by_bundle(jobs, beginning).await?;
     let body = jobs.body(job_id, address).await?;
     let bundle: Bundle = stored::decode_json(format!("the bundle of {job_id}"), body.bytes())?;

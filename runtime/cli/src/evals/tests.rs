@@ -59,7 +59,7 @@ async fn a_skipped_run_neither_passes_nor_fails() {
     let folder = bundle(&[("evals/file.toml", "job = \"job.toml\"\n")]);
     let evals = load_evals(folder.path(), folder.path(), None).expect("it is right");
     // The run without trouble has not passed, for there was none.
-    let mut matrix = Matrix::new(&evals[0], 1);
+    let mut matrix = EvalRunner::new(&evals[0], 1);
     for trouble in TroubleKind::ALL {
         let run = matrix.run(&Config::default(), Some(trouble)).await;
         let run = run.expect("no job is begun").expect("nothing stops it");

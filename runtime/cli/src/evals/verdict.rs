@@ -41,7 +41,7 @@ impl EvalOutcome {
 pub(super) fn unmet_expectations(expect: &Expect, end: &EvalOutcome) -> Vec<String> {
     if end.status != expect.status {
         // Report only the wrong status, because any other mismatch would be a consequence of it.
-        let why = display::shortened(&end.reason, SHOWN_CHARS_MAX);
+        let why = display::shorten(&end.reason, SHOWN_CHARS_MAX);
         let found = [end.status.as_str(), &why].join(" ");
         return vec![format!("expected {}, found {}", expect.status, found.trim_end())];
     }
@@ -65,8 +65,8 @@ pub(super) fn unmet_expectations(expect: &Expect, end: &EvalOutcome) -> Vec<Stri
         let found = found.map_or_else(|| "nothing".to_owned(), Value::to_string);
         format!(
             "expected that {}, found {}",
-            display::shortened(&condition.to_string(), SHOWN_CHARS_MAX),
-            display::shortened(&found, SHOWN_CHARS_MAX)
+            display::shorten(&condition.to_string(), SHOWN_CHARS_MAX),
+            display::shorten(&found, SHOWN_CHARS_MAX)
         )
     });
     score.into_iter().chain(unmet).collect()

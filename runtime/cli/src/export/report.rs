@@ -57,12 +57,12 @@ struct ResultReport<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     effects: Option<&'a Effects>,
     #[serde(flatten)]
-    proof: ResultProof,
+    proof: ResultHashes,
 }
 
 /// The hashes that show which job the files belong to, and that they are unmodified.
 #[derive(Debug, Serialize, Deserialize)]
-struct ResultProof {
+struct ResultHashes {
     /// The hash of the job's goal and inputs. A later job with the same hash may replace these files.
     question: Digest,
     /// The content hash of each result file.
@@ -99,7 +99,7 @@ pub(crate) fn build(
         trouble: row.trouble.as_deref(),
         score: row.score.as_ref().map(Score::of),
         effects: (!effects.is_empty()).then_some(effects),
-        proof: ResultProof {
+        proof: ResultHashes {
             question,
             files: files.iter().cloned().collect(),
             checksum: String::new(),
@@ -119,7 +119,7 @@ pub(crate) fn vouches_for(folder: &Path, name: &str, content: Digest, question: 
     let is_small = fs::metadata(&path).is_ok_and(|file| file.is_file() && file.len() <= BYTES_MAX);
     let json = is_small.then(|| fs::read_to_string(&path).ok()).flatten();
     let proof = json.and_then(|json| {
-        let proof: ResultProof = serde_json::from_str(&json).ok()?;
+        let proof: ResultHashes = serde_json::from_str(&json).ok()?;
         let blank = json.trim_end().replacen(&proof.checksum, "", 1);
         (Digest::of(blank.as_bytes()).to_string() == proof.checksum).then_some(proof)
     });

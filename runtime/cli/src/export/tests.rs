@@ -14,7 +14,7 @@ async fn export_fully_replaces_an_older_brief() {
         question: "why?".to_owned(),
         ..Brief::default()
     };
-    prepare(&out).expect("the folder can be made");
+    prepare_folder(&out).expect("the folder can be made");
     let first = brief_files(&brief).expect("a brief is files");
     write(&out, &first).await.expect("the folder can be written");
     brief.question = "how?".to_owned();
@@ -43,7 +43,7 @@ async fn export_fully_replaces_an_older_brief() {
 fn a_folder_below_a_file_is_rejected() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     fs::write(folder.path().join("file"), "").expect("a file");
-    let problem = prepare(&folder.path().join("file/out")).expect_err("a file holds no folder");
+    let problem = prepare_folder(&folder.path().join("file/out")).expect_err("a file holds no folder");
     assert_eq!(problem.code.id, "AH0113");
 }
 

@@ -13,7 +13,7 @@ use anthill_contracts::ports::services::JobReads;
 use anthill_daemon::generated_files::record;
 use anthill_daemon::notices;
 
-use super::{not_writable, prepare};
+use super::{not_writable_error, prepare_folder};
 use crate::console::CommandFailure;
 use crate::display;
 use crate::write_file::write_whole;
@@ -28,7 +28,7 @@ pub(crate) async fn write(
     let mut written = Vec::new();
     for (file, digest) in cited_texts(brief) {
         let path = folder.join(&file);
-        match record::content(&path).map_err(|error| not_writable(folder, &error))? {
+        match record::content_digest(&path).map_err(|error| not_writable_error(folder, &error))? {
             Some(content) if content == digest => {}
             Some(_) => {
                 let message = format!("cannot overwrite `{}`: it has been modified", path.display());
@@ -36,7 +36,7 @@ pub(crate) async fn write(
             }
             None => match jobs.body(job_id, digest).await {
                 Ok(text) => {
-                    prepare(&folder.join(FOLDER))?;
+                    prepare_folder(&folder.join(FOLDER))?;
                     write_whole(&path, text.bytes()).await?;
                 }
                 Err(problem) if problem.code == &codes::BLOB_NOT_FOUND => {

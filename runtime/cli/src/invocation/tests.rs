@@ -80,7 +80,7 @@ fn paths_are_quoted_and_never_look_like_options() {
         ("-x/job.toml", "./-x/job.toml"),
         ("-my notes", "'./-my notes'"),
     ] {
-        assert_eq!(path(Path::new(given)), typed);
+        assert_eq!(quote_path(Path::new(given)), typed);
     }
 }
 

@@ -4,7 +4,7 @@
 use anthill_contracts::job::document::SkipReason;
 use anthill_contracts::job::spec::InputSpec;
 use anthill_contracts::ports::sources::InputSources as _;
-use anthill_daemon::generated_files::{config_of, exclude_from_inputs, excluded_paths};
+use anthill_daemon::generated_files::{exclude_from_inputs, excluded_paths, job_config_path};
 use anthill_documents::{FolderSources, SourceLimits};
 
 use super::*;
@@ -17,7 +17,7 @@ fn listed(data: &Path, input: &Path) -> (Vec<String>, Vec<String>) {
         exclude: Vec::new(),
     }];
     let sources = FolderSources::open(&inputs, SourceLimits::default()).expect("the input exists");
-    let sources = sources.without(excluded_paths(data, &inputs).expect("the record is there"));
+    let sources = sources.without_generated(excluded_paths(data, &inputs).expect("the record is there"));
     let listing = sources.list().expect("the input is listed");
     let own = listing
         .skipped
@@ -112,7 +112,7 @@ async fn config_path_is_remembered_while_the_file_exists() {
     let file = place.path().join("my ants.toml");
     fs::write(&file, "").expect("a file");
     let job = JobId::new(1, 1);
-    assert_eq!(config_of(job, &data), None);
+    assert_eq!(job_config_path(job, &data), None);
     // The second process is given none, and does without it.
     for config in [Some(&*file), None] {
         let outputs = Outputs::open(&data).expect("there is a data directory");
@@ -122,11 +122,15 @@ async fn config_path_is_remembered_while_the_file_exists() {
             .remember(target.expect("the record can be read"), Some(job))
             .await
             .expect("it is remembered");
-        assert_eq!(config_of(job, &data).as_ref(), Some(&file));
+        assert_eq!(job_config_path(job, &data).as_ref(), Some(&file));
     }
-    assert_eq!(config_of(JobId::new(1, 2), &data), None);
+    assert_eq!(job_config_path(JobId::new(1, 2), &data), None);
     fs::remove_file(&file).expect("it is there");
-    assert_eq!(config_of(job, &data), None, "a command that names it would fail");
+    assert_eq!(
+        job_config_path(job, &data),
+        None,
+        "a command that names it would fail"
+    );
 }
 
 #[tokio::test]

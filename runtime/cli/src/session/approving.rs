@@ -43,7 +43,7 @@ pub(super) enum PromptOutcome {
 impl Approver {
     /// Whether a job paused because all its remaining work waits for a person to answer calls.
     pub(super) fn is_needed(end: &JobEnd) -> bool {
-        end.status == JobStatus::Paused && ledger::is_parked(end.reason)
+        end.status == JobStatus::Paused && ledger::waits_for_person(end.reason)
     }
 
     /// Stops prompting for a call's current approval request if someone has already approved it, as when it
@@ -70,13 +70,13 @@ impl Approver {
             state: Some(CallState::Waiting),
             ..ledger::all_calls_filter(Some(job.job_id))
         };
-        for view in ledger::read(&*place.jobs, filter, |_| true).await? {
+        for view in ledger::read_calls(&*place.jobs, filter, |_| true).await? {
             let approval_id = view.row.approval.as_ref().map(|approval| approval.approval_id);
             let Some(approval_id) = approval_id.filter(|id| self.seen.insert(*id)) else {
                 continue;
             };
             print_line("");
-            print_line(&view::call::sheet(&view, job).join("\n"));
+            print_line(&view::call::detail_lines(&view, job).join("\n"));
             match self
                 .ask_about_call(&mut prompt, place, approval_id, &view, call)
                 .await
@@ -113,7 +113,7 @@ impl Approver {
             };
             print_line(&escape::line(&call.text(&problem.message)));
             if problem.code == &codes::CALLER_REFUSED {
-                print_line(&who_may_approve(&view.row));
+                print_line(&approvers_message(&view.row));
                 return PromptOutcome::Stopped;
             }
             if [&codes::CALL_CLOSED, &codes::CALL_NOT_FOUND].contains(&problem.code) {
@@ -169,7 +169,7 @@ fn apply_edit(line: &str, arguments: &mut Value) {
         .for_each(|line| print_line(&line));
 }
 
-fn who_may_approve(row: &CallRow) -> String {
+fn approvers_message(row: &CallRow) -> String {
     let named = row.approval.as_ref().map(|approval| &approval.terms.approvers);
     match named.filter(|names| !names.is_empty()) {
         Some(callers) => format!(

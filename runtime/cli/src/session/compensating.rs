@@ -17,13 +17,13 @@ use crate::{display, ledger};
 const ARGUMENTS_CHARS_MAX: usize = 200;
 
 /// Prints the result, and fails if any write may still be in effect.
-pub(super) async fn report(
+pub(super) async fn print_report(
     jobs: &dyn JobReads,
     job: &JobRow,
     console: &mut Console,
 ) -> Result<u8, CommandFailure> {
     let filter = ledger::all_calls_filter(Some(job.job_id));
-    let writes = ledger::read(jobs, filter, |row| row.effect.writes()).await?;
+    let writes = ledger::read_calls(jobs, filter, |row| row.effect.writes()).await?;
     let in_state = |state| -> Vec<&CallView> {
         let is_listed = |view: &&CallView| view.row.undoes.is_none() || state == CallState::InDoubt;
         let found = writes.iter().filter(|view| view.row.state == state);
@@ -37,7 +37,7 @@ pub(super) async fn report(
             json!({ "job_id": job.job_id, "undone": undone, "remaining": remaining, "in_doubt": in_doubt });
         console.object(&json!({ "compensation": result }))?;
     } else {
-        let count = display::counted(job.effects.compensated, "write");
+        let count = display::count_with_noun(job.effects.compensated, "write");
         console.line(format!("{} `{}`: {count} undone", job.job_id, job.name))?;
         let mut fields = LabelledLines::default();
         fields.add("undone", undone.into_iter().map(call_line));
@@ -58,7 +58,11 @@ pub(super) async fn report(
         (0, count) => (&codes::JOB_IN_DOUBT, count, "in doubt"),
         (count, _) => (&codes::COMPENSATION_INCOMPLETE, count, "still in effect"),
     };
-    let message = format!("{} has {} {state}", job.job_id, display::counted(count, "write"));
+    let message = format!(
+        "{} has {} {state}",
+        job.job_id,
+        display::count_with_noun(count, "write")
+    );
     Err(UserError::new(code, message).into())
 }
 
@@ -69,6 +73,6 @@ fn call_line(view: &CallView) -> String {
 
 fn failed_undo_line(undo: &CallView) -> String {
     let row = &undo.row;
-    let state = view::call::state(undo.row.state);
+    let state = view::call::state_label(undo.row.state);
     format!("  `{}` {state}: {}", row.tool, escape::line(&row.detail))
 }

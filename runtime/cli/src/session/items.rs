@@ -24,7 +24,7 @@ pub(super) const fn is_unread(file: &SkippedFile) -> bool {
 }
 
 /// Builds the items file, unless the job has no items or its result is a brief, which cites its documents.
-pub(super) async fn file(
+pub(super) async fn build_file(
     jobs: &dyn JobReads,
     row: &JobRow,
     result: &[u8],

@@ -20,7 +20,7 @@ const CONCURRENT_VERDICTS: usize = 16;
 /// Returns a job's lessons and a summary line, if it has any. On failure, prints a warning, except in two
 /// expected cases: an older daemon lacks the route, or the job did not succeed, so that its node may already
 /// have stopped.
-pub(super) async fn lessons(
+pub(super) async fn fetch_lessons(
     place: &JobBackend,
     job_id: JobId,
     has_succeeded: bool,
@@ -92,14 +92,14 @@ pub(super) async fn teach(place: &JobBackend, job_id: JobId) -> Result<String, U
         }
     }
     if let Some(first) = problems.first() {
-        let rows = display::counted(problems.len() as u64, "row");
+        let rows = display::count_with_noun(problems.len() as u64, "row");
         let message = format!("`--teach` failed for {rows}; the first: {}", first.message);
         return Err(UserError::new(first.code, message));
     }
     Ok(format!(
         "`--teach` rated {} and taught {}; measure the gain on other rows, since these can reuse them",
-        display::counted(rated, "row"),
-        display::counted(answers, "right answer")
+        display::count_with_noun(rated, "row"),
+        display::count_with_noun(answers, "right answer")
     ))
 }
 

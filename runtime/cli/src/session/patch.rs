@@ -3,7 +3,7 @@
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::spec::JobSpec;
-use anthill_contracts::job::state::APPLYING;
+use anthill_contracts::job::state::APPLY_NODE;
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::job::workspace::PATCH;
 use anthill_contracts::ports::services::JobReads;
@@ -12,7 +12,7 @@ use anthill_contracts::ports::store::JobRow;
 use crate::results::{self, ResultFile};
 
 /// Returns the file with the job's latest patch, if it has one.
-pub(super) async fn file(
+pub(super) async fn build_file(
     jobs: &dyn JobReads,
     row: &JobRow,
     spec: &JobSpec,
@@ -39,7 +39,7 @@ pub(super) async fn check_applied(
         return Ok(());
     }
     let tasks = jobs.tasks(row.job_id).await?;
-    let last = tasks.iter().rfind(|task| task.node == APPLYING);
+    let last = tasks.iter().rfind(|task| task.node == APPLY_NODE);
     match last.filter(|task| task.status == TaskStatus::Failed) {
         Some(task) => {
             let message = format!(

@@ -15,7 +15,7 @@ use crate::os_signals::OsSignals;
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Length at which a terminal may silently drop the rest of a line; Linux allows 4095 bytes, and macOS 1023.
-const LINE_BYTES: usize = if cfg!(target_os = "linux") { 4095 } else { 1023 };
+const LINE_BYTES_MAX: usize = if cfg!(target_os = "linux") { 4095 } else { 1023 };
 
 /// The terminal on standard input and standard error.
 pub(super) struct Prompt {
@@ -45,7 +45,9 @@ impl Prompt {
                 line = read_line() => line,
             };
             match line {
-                Some(line) if line.len() >= LINE_BYTES => print_line("the line is too long for a terminal"),
+                Some(line) if line.len() >= LINE_BYTES_MAX => {
+                    print_line("the line is too long for a terminal")
+                }
                 Some(line) => return Some(String::from_utf8_lossy(&line).trim().to_owned()),
                 None => {
                     print_line("");

@@ -42,13 +42,13 @@ impl TableOutput {
         let Some((rows, table)) = spec.rows.as_ref().zip(spec.table()) else {
             return Ok(None);
         };
-        let rejected = |error| export::not_writable(&target.folder, &error);
-        export::prepare(&target.folder)?;
+        let rejected = |error| export::not_writable_error(&target.folder, &error);
+        export::prepare_folder(&target.folder)?;
         let write = async |format| {
             let mut summary = RowsSummary::new(table);
             let file = tempfile::tempfile_in(&target.folder).map_err(rejected)?;
             let file = table_file::write(file, jobs, job.job_id, Some(format), |batch| {
-                summary.count(&batch.rows);
+                summary.add_rows(&batch.rows);
             })
             .await?;
             Ok::<_, UserError>((results::table_name(spec, format), file, summary))
@@ -61,7 +61,7 @@ impl TableOutput {
                 }
                 written => written?,
             };
-        summary.project(job.spent.plus(job.saved));
+        summary.extrapolate_cost(job.spent.plus(job.saved));
         let content = file
             .rewind()
             .and_then(|()| Digest::of_reader(&file))
@@ -84,7 +84,7 @@ impl TableOutput {
 
     /// Whether the output directory already contains this table.
     pub(super) fn is_written(&self, target: &OutputTarget) -> bool {
-        record::content(&target.folder.join(&self.name)).is_ok_and(|there| there == Some(self.content))
+        record::content_digest(&target.folder.join(&self.name)).is_ok_and(|there| there == Some(self.content))
     }
 
     /// Writes the table and the report to the output directory.
@@ -97,7 +97,7 @@ impl TableOutput {
         let (name, report) = self.report;
         let paths = [&self.name, &name].map(|name| target.folder.join(name));
         outputs
-            .announce_contents(target, &[(self.name, self.content), (name, Digest::of(&report))])
+            .announce_digests(target, &[(self.name, self.content), (name, Digest::of(&report))])
             .await?;
         write_file::copy(&paths[0], self.file).await?;
         write_file::write_whole(&paths[1], &report).await?;

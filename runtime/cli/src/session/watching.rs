@@ -16,7 +16,7 @@ use crate::console::{CommandFailure, Console};
 use crate::context::CommandContext;
 use crate::invocation::CliInvocation;
 use crate::ledger;
-use crate::os_signals::{KILLED_EXIT, OsSignals, kill_process};
+use crate::os_signals::{KILLED_EXIT, OsSignals, exit_immediately};
 use crate::view::effects::Effects;
 use crate::view::questions::OpenQuestion;
 use crate::view::score;
@@ -60,7 +60,7 @@ pub(super) async fn watch_until_end(
                 };
                 if !stopping.is_empty() {
                     view.close();
-                    kill_process();
+                    exit_immediately();
                 }
                 view.say(hint);
                 let node = node.clone();
@@ -91,22 +91,22 @@ pub(super) async fn replay_past(
 }
 
 /// Returns the summary of a job, with its effects and open questions.
-pub(super) async fn summary(
+pub(super) async fn build_summary(
     jobs: &dyn JobReads,
     row: &JobRow,
     call: &CliInvocation,
     result: Option<ResultSummary>,
 ) -> Result<Summary, UserError> {
-    let mut summary = Summary::new((row, call), result).with_questions(questions(jobs, row, call).await);
+    let mut summary = Summary::new((row, call), result).with_questions(open_questions(jobs, row, call).await);
     summary.effects = Effects::read(jobs, row).await?;
-    summary.task_labels = crate::view::failures::labels(jobs, row.job_id, row.trouble.as_deref()).await;
+    summary.task_labels = crate::view::failures::read_labels(jobs, row.job_id, row.trouble.as_deref()).await;
     Ok(summary)
 }
 
 /// Returns the open questions of a job that waits only for people. Read errors are ignored, because the job's row still
 /// gives its status.
-async fn questions(jobs: &dyn JobReads, row: &JobRow, call: &CliInvocation) -> Vec<OpenQuestion> {
-    if row.reason != Some(ReasonCode::Unanswered) && !ledger::is_parked(row.reason) {
+async fn open_questions(jobs: &dyn JobReads, row: &JobRow, call: &CliInvocation) -> Vec<OpenQuestion> {
+    if row.reason != Some(ReasonCode::Unanswered) && !ledger::waits_for_person(row.reason) {
         return Vec::new();
     }
     let tasks = jobs.tasks(row.job_id).await.unwrap_or_default();
@@ -121,7 +121,7 @@ pub(super) async fn score_history(jobs: &dyn JobReads, row: &JobRow) -> Vec<f64>
         ..JobFilter::default()
     };
     let earlier = jobs.list(filter).await.unwrap_or_default();
-    score::curve(row, earlier.iter().map(|job| &job.row))
+    score::learning_curve(row, earlier.iter().map(|job| &job.row))
 }
 
 /// Returns the message for a watch that ends before the job does.
@@ -158,7 +158,9 @@ pub(crate) async fn watch(
         return Err(problem.into());
     }
     let row = jobs.show(job_id).await?.row;
-    let shown = summary(jobs, &row, &setting.call, None).await?.print(console);
+    let shown = build_summary(jobs, &row, &setting.call, None)
+        .await?
+        .print(console);
     let exit = exit_status(&row)?;
     match view.into_output_error().map_or(shown, Err) {
         Ok(()) | Err(CommandFailure::ReaderGone) => Ok(exit),

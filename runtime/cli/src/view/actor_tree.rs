@@ -1,12 +1,12 @@
 //! Renders the live supervision tree as text.
 
-use anthill_api::actors::branches;
+use anthill_api::actors::branch_prefixes;
 use anthill_contracts::ports::actor_tree::{ActorRow, NodeTree};
 
 use crate::display;
 
 /// Renders the trees under one heading. Lines are truncated to `width` characters.
-pub(crate) fn lines(nodes: &[NodeTree], has_ids: bool, width: usize) -> Vec<String> {
+pub(crate) fn render_lines(nodes: &[NodeTree], has_ids: bool, width: usize) -> Vec<String> {
     let named: Vec<Vec<(String, &ActorRow)>> = nodes.iter().map(named_rows).collect();
     let widths = named.iter().flatten().map(|(name, _)| name.chars().count());
     let left = widths.max().unwrap_or(0).max("ACTOR".len());
@@ -55,7 +55,7 @@ pub(crate) fn lines(nodes: &[NodeTree], has_ids: bool, width: usize) -> Vec<Stri
 }
 
 fn named_rows(node: &NodeTree) -> Vec<(String, &ActorRow)> {
-    let rows = branches(&node.actors).into_iter().zip(&node.actors);
+    let rows = branch_prefixes(&node.actors).into_iter().zip(&node.actors);
     let named = rows.map(
         |(branch, row)| match row.role.as_ref().filter(|role| **role != row.name) {
             Some(role) => (format!("{branch}{role} {}", row.name), row),

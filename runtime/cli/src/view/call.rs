@@ -12,7 +12,7 @@ use crate::view::fields::LabelledLines;
 pub const LABEL_WIDTH: usize = 10;
 
 /// Returns a human-readable label for a state.
-pub const fn state(state: CallState) -> &'static str {
+pub const fn state_label(state: CallState) -> &'static str {
     match state {
         CallState::Waiting => "waiting for approval",
         CallState::InDoubt => "in doubt",
@@ -22,12 +22,12 @@ pub const fn state(state: CallState) -> &'static str {
 }
 
 /// Returns the number of approvals given and required, such as `1 of 2`.
-pub fn tally(approval: &Approval) -> String {
+pub fn approval_count_label(approval: &Approval) -> String {
     format!("{} of {}", approval.approved_by.len(), approval.terms.quorum)
 }
 
 /// Returns the policy decision with its rule.
-pub fn decision(row: &CallRow) -> String {
+pub fn describe_decision(row: &CallRow) -> String {
     let decision = row.decision.as_str();
     match &row.rule {
         Some(rule) => format!("{decision}, by rule {}", escape::line(rule)),
@@ -36,7 +36,7 @@ pub fn decision(row: &CallRow) -> String {
 }
 
 /// Returns the heading and every field of a call. The arguments come last, so that nothing scrolls them off the screen.
-pub fn sheet(view: &CallView, job: &JobRow) -> Vec<String> {
+pub fn detail_lines(view: &CallView, job: &JobRow) -> Vec<String> {
     let row = &view.row;
     let mut fields = LabelledLines::default();
     fields.add("job", [format!("{} `{}`", job.job_id, job.name)]);
@@ -50,7 +50,7 @@ pub fn sheet(view: &CallView, job: &JobRow) -> Vec<String> {
     fields.add("key", [row.call_id.to_string()]);
     fields.add("undoes", row.undoes.map(|call_id| call_id.to_string()));
     fields.add("replays", row.replays.map(|call_id| call_id.to_string()));
-    fields.add("policy", [decision(row)]);
+    fields.add("policy", [describe_decision(row)]);
     fields.add(
         "message",
         (!row.detail.is_empty()).then(|| escape::line(&row.detail)),
@@ -59,9 +59,9 @@ pub fn sheet(view: &CallView, job: &JobRow) -> Vec<String> {
         add_approval(&mut fields, approval);
     }
     fields.add("settled by", row.settled_by.as_deref().map(escape::line));
-    let sends = display::counted(u64::from(row.sends), "time");
+    let sends = display::count_with_noun(u64::from(row.sends), "time");
     fields.add("sent", (row.sends > 0).then(|| format!("at most {sends}")));
-    fields.add("updated", [display::moment(row.updated_at)]);
+    fields.add("updated", [display::timestamp(row.updated_at)]);
     fields.add("result", view.result.as_deref().map(escape::line));
     if let Some(reason) = view.reason.as_deref().filter(|reason| !reason.trim().is_empty()) {
         // For a `tool` node or a compensation, the runtime wrote the reason, so it needs no warning.
@@ -74,7 +74,7 @@ pub fn sheet(view: &CallView, job: &JobRow) -> Vec<String> {
     }
     fields.add("unedited", view.requested.iter().flat_map(escape::indented));
     fields.add("arguments", escape::indented(&view.arguments));
-    let heading = format!("`{}`: {}", escape::line(&row.tool), state(row.state));
+    let heading = format!("`{}`: {}", escape::line(&row.tool), state_label(row.state));
     std::iter::once(heading)
         .chain(fields.lines(LABEL_WIDTH))
         .collect()
@@ -84,16 +84,16 @@ fn add_approval(fields: &mut LabelledLines, approval: &Approval) {
     let names = |names: &[String]| (!names.is_empty()).then(|| escape::line(&names.join(", ")));
     let by = names(&approval.approved_by).map_or_else(String::new, |names| format!(", by {names}"));
     fields.add("approval", [approval.approval_id.to_string()]);
-    fields.add("approved", [format!("{}{by}", tally(approval))]);
+    fields.add("approved", [format!("{}{by}", approval_count_label(approval))]);
     fields.add("approvers", names(&approval.terms.approvers));
     fields.add(
         "expires",
-        [format!("{} UTC", display::moment(approval.terms.expires_at))],
+        [format!("{} UTC", display::timestamp(approval.terms.expires_at))],
     );
 }
 
 /// Returns the commands that answer a call, if it waits for a person.
-pub fn answers(row: &CallRow, call: &CliInvocation) -> Vec<String> {
+pub fn answer_commands(row: &CallRow, call: &CliInvocation) -> Vec<String> {
     let (id, forms) = match (row.state, &row.approval) {
         (CallState::Waiting, Some(approval)) => (
             approval.approval_id.to_string(),
@@ -123,3 +123,10 @@ pub fn show_command(row: &CallRow, call: &CliInvocation) -> String {
 
 #[cfg(test)]
 pub(crate) mod tests;
+
+// Former names, for backward compatibility.
+#[doc(hidden)]
+pub use self::{
+    answer_commands as answers, approval_count_label as tally, describe_decision as decision,
+    detail_lines as sheet, state_label as state,
+};

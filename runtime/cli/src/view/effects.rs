@@ -40,10 +40,12 @@ impl Effects {
         };
         let mut calls = Vec::new();
         if row.draft {
-            calls = ledger::read(jobs, filter(None, usize::MAX), |call| call.effect.writes()).await?;
+            calls = ledger::read_calls(jobs, filter(None, usize::MAX), |call| call.effect.writes()).await?;
         }
         if row.effects.in_doubt > 0 {
-            calls.extend(ledger::read(jobs, filter(Some(CallState::InDoubt), usize::MAX), |_| true).await?);
+            calls.extend(
+                ledger::read_calls(jobs, filter(Some(CallState::InDoubt), usize::MAX), |_| true).await?,
+            );
         }
         if row.effects.waiting > 0 {
             calls.extend(jobs.calls(filter(Some(CallState::Waiting), WAITING_MAX)).await?);
@@ -63,7 +65,7 @@ impl Effects {
     pub fn fields(&self, job_id: JobId, call: &CliInvocation) -> LabelledLines {
         let mut fields = LabelledLines::default();
         if self.draft {
-            let writes = display::counted(self.counts.drafted, "write");
+            let writes = display::count_with_noun(self.counts.drafted, "write");
             fields.add(
                 "draft",
                 [match self.counts.drafted {
@@ -79,7 +81,7 @@ impl Effects {
             let is_waiting = view.row.state == CallState::Waiting;
             let arguments = escape::preview(&view.arguments, ARGUMENTS_CHARS_MAX);
             let label = if is_waiting { "waiting" } else { "in doubt" };
-            let commands = view::call::answers(&view.row, call).into_iter();
+            let commands = view::call::answer_commands(&view.row, call).into_iter();
             fields.add(label, [format!("{} {arguments}", view.row.tool)]);
             fields.add("", [view::call::show_command(&view.row, call)]);
             fields.add("", commands.filter(|command| !command.contains(" --set ")));
@@ -105,7 +107,7 @@ fn drafted_call_lines(view: &CallView) -> [String; 2] {
     };
     [
         format!("{} {}", row.tool, escape::compact(&view.arguments)),
-        format!("  policy: {}{note}", view::call::decision(row)),
+        format!("  policy: {}{note}", view::call::describe_decision(row)),
     ]
 }
 

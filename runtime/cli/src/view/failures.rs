@@ -18,12 +18,12 @@ pub(super) const ASSIGNMENT_CHARS_MAX: usize = 40;
 pub(crate) type TaskLabels = BTreeMap<TaskId, String>;
 
 /// Returns a node's name, with its role and assignment if it is a subtask.
-pub(super) fn label(node: &PlanNode) -> String {
+pub(super) fn task_label(node: &PlanNode) -> String {
     match node.role.as_ref().zip(node.assignment()) {
         Some((role, assignment)) => format!(
             "{} ({role}: {})",
             node.id,
-            display::shortened(&assignment, ASSIGNMENT_CHARS_MAX)
+            display::shorten(&assignment, ASSIGNMENT_CHARS_MAX)
         ),
         None => node.id.clone(),
     }
@@ -31,7 +31,7 @@ pub(super) fn label(node: &PlanNode) -> String {
 
 /// Reads a job's task labels, but only if it has failures to show. Tasks without a label are shown by their
 /// IDs.
-pub(crate) async fn labels(
+pub(crate) async fn read_labels(
     jobs: &dyn JobReads,
     job_id: JobId,
     summary: Option<&FailureSummary>,
@@ -41,7 +41,7 @@ pub(crate) async fn labels(
     }
     let plan = jobs.plan(job_id).await.unwrap_or_default();
     plan.iter()
-        .map(|node| (TaskId::derive(job_id, &node.id, None), label(node)))
+        .map(|node| (TaskId::derive(job_id, &node.id, None), task_label(node)))
         .collect()
 }
 

@@ -26,7 +26,7 @@ fn add_fields(value: &mut Value) {
             }
             for (name, field) in fields {
                 match name.as_str() {
-                    "spec" => add_limits(field),
+                    "spec" => add_brief_limits(field),
                     "artifact" | "artifacts" | "review" | "reviews" => add_fields(field),
                     _ => {}
                 }
@@ -36,7 +36,7 @@ fn add_fields(value: &mut Value) {
     }
 }
 
-fn add_limits(spec: &mut Value) {
+fn add_brief_limits(spec: &mut Value) {
     let own = bundles::default_bundle();
     let own = own.bundle();
     if spec["bundle"]

@@ -9,13 +9,13 @@ use serde_json::{Value, json};
 use crate::console::{CommandFailure, Console};
 use crate::display;
 use crate::view::escape;
-use crate::view::progress::{ProgressNote, TaskEnd, Title};
+use crate::view::progress::{ProgressHeader, ProgressNote, TaskEnd};
 
 /// The maximum length of a detail in a line.
 const DETAIL_CHARS_MAX: usize = 200;
 
 /// Prints each event of a frame as one JSON object.
-pub fn events(frame: &Frame, console: &mut Console) -> Result<(), CommandFailure> {
+pub fn print_json_events(frame: &Frame, console: &mut Console) -> Result<(), CommandFailure> {
     for event in &frame.events {
         let value = serde_json::to_value(event).map_err(|error| UserError::new(&codes::DEFECT, error))?;
         // The journal wraps the fields in an object keyed by the event's kind. Here the kind is a field of its own.
@@ -37,27 +37,29 @@ pub fn events(frame: &Frame, console: &mut Console) -> Result<(), CommandFailure
     Ok(())
 }
 
-pub(super) fn line(note: &ProgressNote) -> String {
-    let short = |text: &str| display::shortened(text, DETAIL_CHARS_MAX);
+pub(super) fn format_note(note: &ProgressNote) -> String {
+    let short = |text: &str| display::shorten(text, DETAIL_CHARS_MAX);
     match note {
-        ProgressNote::Submitted(Title { job_id, name, model }) if model.is_empty() => {
+        ProgressNote::Submitted(ProgressHeader { job_id, name, model }) if model.is_empty() => {
             format!("{job_id} `{name}` started")
         }
-        ProgressNote::Submitted(Title { job_id, name, model }) => {
+        ProgressNote::Submitted(ProgressHeader { job_id, name, model }) => {
             format!("{job_id} `{name}` started with {model}")
         }
         ProgressNote::Resumed { job_id, epoch } => format!("{job_id} resumed, epoch {epoch}"),
         ProgressNote::Planned { nodes, author } => plan_line(nodes, author),
         ProgressNote::PlanRefused { reasons } => format!("plan rejected: {}", reasons.join("; ")),
-        ProgressNote::Expanded { node, items } => format!("{node}: {}", display::counted(*items, "item")),
+        ProgressNote::Expanded { node, items } => {
+            format!("{node}: {}", display::count_with_noun(*items, "item"))
+        }
         ProgressNote::Skipped { node, detail } => format!("{node}: skipped ({detail})"),
         ProgressNote::Replanned { nodes, reason } => {
-            let reason = display::shortened(reason, DETAIL_CHARS_MAX);
+            let reason = display::shorten(reason, DETAIL_CHARS_MAX);
             let new = if nodes.is_empty() { "" } else { "; new: " };
             format!("plan changed: {reason}{new}{}", nodes.join(", "))
         }
         ProgressNote::Invalidated { task, because } => {
-            let because = display::shortened(because, DETAIL_CHARS_MAX);
+            let because = display::shorten(because, DETAIL_CHARS_MAX);
             format!("{task}: invalidated, running again ({because})")
         }
         ProgressNote::Rejected {
@@ -113,12 +115,12 @@ pub(super) fn line(note: &ProgressNote) -> String {
             rows.failed,
             display::cost(spent)
         ),
-        ProgressNote::TaskEnded(end) => task_ended(end),
+        ProgressNote::TaskEnded(end) => task_end_line(end),
         ProgressNote::Exhausted(dimension) => format!("budget: {dimension} limit reached"),
     }
 }
 
-fn task_ended(end: &TaskEnd) -> String {
+fn task_end_line(end: &TaskEnd) -> String {
     let (position, total) = end.position;
     let place = match total {
         Some(1) => String::new(),
@@ -138,7 +140,7 @@ fn task_ended(end: &TaskEnd) -> String {
         parts.push(format!(", {}", display::cost(&end.spent)));
     }
     if !end.detail.is_empty() {
-        parts.push(format!(": {}", display::shortened(&end.detail, DETAIL_CHARS_MAX)));
+        parts.push(format!(": {}", display::shorten(&end.detail, DETAIL_CHARS_MAX)));
     }
     parts.concat()
 }

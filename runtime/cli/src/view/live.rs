@@ -60,7 +60,7 @@ impl JobProgressBars {
         }
         for note in notes {
             if is_noteworthy(note) {
-                self.println(&lines::line(note));
+                self.println(&lines::format_note(note));
             }
         }
         self.update_header(progress);
@@ -103,7 +103,7 @@ impl JobProgressBars {
             // draw over the others.
             let bar = ProgressBar::with_draw_target(node.total, ProgressDrawTarget::hidden())
                 .with_style(style(template).progress_chars("=> "))
-                .with_prefix(display::shortened(&node.id, NAME_CHARS_MAX));
+                .with_prefix(display::shorten(&node.id, NAME_CHARS_MAX));
             self.nodes.push(self.bars.insert_before(&self.footer, bar));
         }
     }
@@ -136,7 +136,7 @@ impl JobProgressBars {
         }
         if nodes.len() > BARS_MAX {
             let more = (nodes.len() - BARS_MAX) as u64;
-            foot.push(format!("{} more", display::counted(more, "node")));
+            foot.push(format!("{} more", display::count_with_noun(more, "node")));
         }
         self.footer.set_message(foot.join("; "));
     }
@@ -146,7 +146,7 @@ impl JobProgressBars {
         match delta {
             ModelDelta::Text(_) | ModelDelta::Relayed(_) => self.footer.tick(),
             ModelDelta::Retry { attempt, wait } => {
-                let wait = display::time(u64::try_from(wait.as_millis()).unwrap_or(u64::MAX));
+                let wait = display::duration(u64::try_from(wait.as_millis()).unwrap_or(u64::MAX));
                 let task = progress.name_of(task_id);
                 self.println(&format!(
                     "{task}: model call attempt {attempt} failed, retrying in {wait}"

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use anthill_api::team::{branch, in_tree_order};
+use anthill_api::team::{branch_prefix, in_tree_order};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ModelName, TaskId};
 use anthill_contracts::job::artifact::Review;
@@ -22,7 +22,7 @@ use crate::view::{self, escape};
 use crate::{bundles, display};
 
 /// The maximum length of a call's detail in a line, in characters.
-const DETAIL_CHARS: usize = 200;
+const DETAIL_CHARS_MAX: usize = 200;
 
 /// The progress of a job, folded from its frames.
 #[derive(Debug, Default)]
@@ -34,7 +34,7 @@ pub struct ProgressTracker {
 
 /// The header above the progress bars.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Title {
+pub struct ProgressHeader {
     pub job_id: JobId,
     pub name: String,
     /// The job's model, or the models between which its workers are routed. Empty if only programs do the work.
@@ -73,15 +73,16 @@ impl NodeProgress {
         }
     }
 
-    fn add_subtask(&mut self, job: &JobState, task_id: TaskId) {
+    fn add_subtask_details(&mut self, job: &JobState, task_id: TaskId) {
         let task = &job.tasks[&task_id];
         let assignment = job.node_of(task_id).and_then(|(_, node)| node.assignment());
         self.details
-            .extend(assignment.map(|text| display::shortened(&text, ASSIGNMENT_CHARS_MAX)));
+            .extend(assignment.map(|text| display::shorten(&text, ASSIGNMENT_CHARS_MAX)));
         self.details
             .extend((task.spent.usd_micro > 0).then(|| display::money(task.spent.usd_micro)));
-        self.details
-            .extend((task.attempt > 1).then(|| display::counted(u64::from(task.attempt - 1), "restart")));
+        self.details.extend(
+            (task.attempt > 1).then(|| display::count_with_noun(u64::from(task.attempt - 1), "restart")),
+        );
         if let Some(child) = job.children.of.get(&task_id) {
             self.total = Some(1 + child.usage.subtasks.0);
             self.succeeded += child.usage.subtasks.1;
@@ -91,7 +92,7 @@ impl NodeProgress {
         }
     }
 
-    fn twentieths(&self) -> u64 {
+    fn five_percent_steps(&self) -> u64 {
         self.ended() * 20 / self.total.unwrap_or(1).max(1)
     }
 
@@ -105,7 +106,7 @@ impl NodeProgress {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProgressNote {
     /// The job was durably recorded.
-    Submitted(Title),
+    Submitted(ProgressHeader),
     /// A new lead resumed the job.
     Resumed {
         job_id: JobId,
@@ -220,10 +221,10 @@ impl ProgressTracker {
     }
 
     /// Returns the header, once the job's spec is known.
-    pub fn title(&self) -> Option<Title> {
+    pub fn title(&self) -> Option<ProgressHeader> {
         let state = self.state.as_ref()?;
         let spec = state.spec.as_ref()?;
-        Some(Title {
+        Some(ProgressHeader {
             job_id: state.job_id,
             name: spec.name.clone(),
             model: models_label(spec),
@@ -258,8 +259,8 @@ impl ProgressTracker {
             .map(|(depth, (_, (node, tasks)))| {
                 let mut progress = NodeProgress::new(node, tasks);
                 if depth > 0 {
-                    progress.id = branch(depth) + node.role.as_ref().unwrap_or(&node.id);
-                    progress.add_subtask(state, tasks.tasks[0]);
+                    progress.id = branch_prefix(depth) + node.role.as_ref().unwrap_or(&node.id);
+                    progress.add_subtask_details(state, tasks.tasks[0]);
                 }
                 progress
             })
@@ -313,7 +314,7 @@ impl ProgressTracker {
     /// Applies a frame and returns its notes.
     pub fn apply(&mut self, frame: &Frame) -> Vec<ProgressNote> {
         self.last_seq = frame.seq;
-        let before = self.rows().map_or(0, |rows| rows.twentieths());
+        let before = self.rows().map_or(0, |rows| rows.five_percent_steps());
         let state = self
             .state
             .get_or_insert_with(|| JobState::without_history(frame.job_id));
@@ -347,9 +348,10 @@ impl ProgressTracker {
                 frame
                     .spec()
                     .and_then(|spec| spec.table())
-                    .map(|table| ProgressNote::Table(super::rows::description(table))),
+                    .map(|table| ProgressNote::Table(super::rows::describe_table(table))),
             );
-            notes.extend((rows.twentieths() > before).then(|| ProgressNote::Rows(rows, self.spent())));
+            notes
+                .extend((rows.five_percent_steps() > before).then(|| ProgressNote::Rows(rows, self.spent())));
         }
         notes
     }
@@ -358,7 +360,7 @@ impl ProgressTracker {
 /// Returns the note, if any, for an event that does not end a task. `next` holds the later events of the same frame.
 fn event_note(state: &JobState, event: &JobEvent, next: &[JobEvent]) -> Option<ProgressNote> {
     let note = match event {
-        JobEvent::JobSubmitted { spec } => ProgressNote::Submitted(Title {
+        JobEvent::JobSubmitted { spec } => ProgressNote::Submitted(ProgressHeader {
             job_id: state.job_id,
             name: spec.name.clone(),
             model: models_label(spec),
@@ -401,7 +403,7 @@ fn event_note(state: &JobState, event: &JobEvent, next: &[JobEvent]) -> Option<P
         JobEvent::ArtifactReviewed { task_id, review } if !review.accepted() => ProgressNote::Rejected {
             task: task_display_name(state, *task_id),
             reasons: violation_reasons(review),
-            is_last: next.iter().any(|next| gives_up(next, *task_id)),
+            is_last: next.iter().any(|next| fails_or_escalates(next, *task_id)),
         },
         JobEvent::TaskEscalated { task_id, escalation } => ProgressNote::Escalated {
             task: task_display_name(state, *task_id),
@@ -463,7 +465,7 @@ fn call_note(state: &JobState, event: &JobEvent) -> Option<ProgressNote> {
         _ => return None,
     };
     let entry = state.calls.get(call_id)?;
-    let detail = match display::shortened(&entry.detail, DETAIL_CHARS) {
+    let detail = match display::shorten(&entry.detail, DETAIL_CHARS_MAX) {
         detail if detail.is_empty() => detail,
         detail => format!(" ({detail})"),
     };
@@ -473,7 +475,7 @@ fn call_note(state: &JobState, event: &JobEvent) -> Option<ProgressNote> {
         (Some((by, ApprovalVerdict::Deny(_))), _) => format!("denied by {by}{detail}"),
         (None, CallState::Allowed | CallState::Prepared) => return None,
         (None, CallState::Replayed) => "not repeated; the recorded outcome is returned".to_owned(),
-        (None, state) => format!("{}{detail}", view::call::state(state)),
+        (None, state) => format!("{}{detail}", view::call::state_label(state)),
     };
     Some(ProgressNote::Call {
         task: task_display_name(state, entry.task_id),
@@ -484,7 +486,7 @@ fn call_note(state: &JobState, event: &JobEvent) -> Option<ProgressNote> {
 
 /// Whether `event` fails or escalates the task instead of requesting a revision. The lead records this
 /// decision in the same frame as the review.
-fn gives_up(event: &JobEvent, task: TaskId) -> bool {
+fn fails_or_escalates(event: &JobEvent, task: TaskId) -> bool {
     match event {
         JobEvent::TaskFailed { task_id, .. } | JobEvent::TaskEscalated { task_id, .. } => *task_id == task,
         _ => false,
@@ -524,7 +526,7 @@ fn task_display_name(state: &JobState, task_id: TaskId) -> String {
     match item {
         Some(item) if state.table().is_some() => display::sanitize_line(&item.label).into_owned(),
         Some(item) => format!("{} {}", node.id, display::sanitize_line(&item.label)),
-        None => super::failures::label(node),
+        None => super::failures::task_label(node),
     }
 }
 
@@ -533,7 +535,7 @@ fn task_display_name(state: &JobState, task_id: TaskId) -> String {
 /// programs must be doing the work.
 fn models_label(spec: &JobSpec) -> String {
     if spec.routing.is_on() {
-        return display::either(&spec.routing.models);
+        return display::join_with_or(&spec.routing.models);
     }
     let own = bundles::default_bundle().bundle().name.as_str();
     let is_own = spec.bundle.as_ref().and_then(BundleRef::name) == Some(own);
@@ -570,7 +572,7 @@ pub(crate) fn in_dependency_order(plan: &Plan) -> Vec<String> {
 
 // Former names, for backward compatibility.
 #[doc(hidden)]
-pub use self::{ProgressNote as Note, ProgressTracker as Progress};
+pub use self::{ProgressHeader as Title, ProgressNote as Note, ProgressTracker as Progress};
 
 #[cfg(test)]
 mod tests;

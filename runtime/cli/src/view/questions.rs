@@ -48,11 +48,11 @@ impl OpenQuestion {
     pub fn lines(&self) -> Vec<String> {
         let choices = match self.choices.as_slice() {
             [] => String::new(),
-            choices => format!(" ({})", display::either(choices)),
+            choices => format!(" ({})", display::join_with_or(choices)),
         };
         let until = self
             .until
-            .map(|until| format!("until {}", display::moment(until)));
+            .map(|until| format!("until {}", display::timestamp(until)));
         let text = escape::line(self.text.trim());
         let question = format!("{}: {text}{choices}", self.node);
         let about = self.about.iter();

@@ -5,7 +5,7 @@ use anthill_contracts::job::rows::{RowResult, StoredTable};
 use anthill_contracts::job::task::TaskStatus;
 use serde::Serialize;
 
-use crate::display::{self, count, counted};
+use crate::display::{self, count, count_with_noun};
 
 /// The row counts of a job over a table.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -30,7 +30,7 @@ impl RowsSummary {
         }
     }
 
-    pub(crate) fn count(&mut self, rows: &[RowResult]) {
+    pub(crate) fn add_rows(&mut self, rows: &[RowResult]) {
         for row in rows {
             self.rows += 1;
             self.succeeded += u64::from(row.status == TaskStatus::Succeeded && !row.is_incomplete());
@@ -42,7 +42,7 @@ impl RowsSummary {
     }
 
     /// Extrapolates the cost of the whole file from the rows that have ended, if the job ran on a sample.
-    pub(crate) fn project(&mut self, cost: Amount) {
+    pub(crate) fn extrapolate_cost(&mut self, cost: Amount) {
         let ended = self.succeeded + self.failed + self.incomplete;
         self.projected = (self.rows < self.in_file && ended > 0).then(|| {
             Amount::from_fn(|dimension| {
@@ -66,7 +66,7 @@ impl RowsSummary {
             .filter(|(rows, _)| *rows > 0)
             .map(|(rows, state)| format!("{} {state}", count(rows)))
             .collect();
-        format!("{}: {}", counted(self.rows, "row"), states.join(", "))
+        format!("{}: {}", count_with_noun(self.rows, "row"), states.join(", "))
     }
 
     /// Returns the output lines that report the share of correct rows and the extrapolated cost.
@@ -75,7 +75,7 @@ impl RowsSummary {
             format!(
                 "correct  {} of {} ({}.{}%)",
                 count(self.correct),
-                counted(self.scored, "row"),
+                count_with_noun(self.scored, "row"),
                 milli / 10,
                 milli % 10
             )
@@ -83,7 +83,7 @@ impl RowsSummary {
         let projected = self.projected.map(|cost| {
             format!(
                 "sample   all {} would cost about {}",
-                counted(self.in_file, "row"),
+                count_with_noun(self.in_file, "row"),
                 display::cost(&cost)
             )
         });
@@ -92,7 +92,7 @@ impl RowsSummary {
 }
 
 /// Describes how a table was parsed, so that the user can spot a wrongly guessed format or header.
-pub(super) fn description(table: &StoredTable) -> String {
+pub(super) fn describe_table(table: &StoredTable) -> String {
     let names: Vec<_> = table
         .layout
         .shown
@@ -108,8 +108,8 @@ pub(super) fn description(table: &StoredTable) -> String {
         .collect();
     format!(
         "{}; the agent gets {}{}",
-        counted(table.rows_in_file, "row"),
-        display::shortened(&names.join(", "), 200),
+        count_with_noun(table.rows_in_file, "row"),
+        display::shorten(&names.join(", "), 200),
         display::sanitize_line(&warnings)
     )
 }

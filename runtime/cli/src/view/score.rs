@@ -93,12 +93,12 @@ impl Score {
             } else {
                 ScoreSource::Checks
             },
-            all: mean(plus(plus(*with, *control), *unaided)).unwrap_or(MeanScore {
+            all: mean(add_sums(add_sums(*with, *control), *unaided)).unwrap_or(MeanScore {
                 tasks: 0,
                 score: Interval::wilson(0.0, 0.0),
             }),
             with_knowledge: treated,
-            without_knowledge: mean(plus(*control, *unaided)),
+            without_knowledge: mean(add_sums(*control, *unaided)),
             gain: pair.map(|(with, without)| with.score.less(without.score)),
             gain_unknown,
         }
@@ -125,17 +125,17 @@ impl Score {
                     format!("         gain {}", format_gain(gain)),
                 ];
             }
-            (_, _, without) => self.why_unknown(without.as_ref()),
+            (_, _, without) => self.explain_unknown_gain(without.as_ref()),
         };
         vec![first, format!("         without knowledge: {second}")]
     }
 
-    fn why_unknown(&self, without: Option<&MeanScore>) -> String {
+    fn explain_unknown_gain(&self, without: Option<&MeanScore>) -> String {
         match (self.gain_unknown, without) {
             (Some(GainUnknownReason::FewControls), Some(mean)) => format!(
                 "{:.2} over {}, too few to compare (minimum {CONTROLS_MIN})",
                 mean.score.mean,
-                display::counted(mean.tasks, "task")
+                display::count_with_noun(mean.tasks, "task")
             ),
             (Some(GainUnknownReason::NotUsed), _) => "same score, the job uses no knowledge".to_owned(),
             _ => "not measured, the control group is empty".to_owned(),
@@ -146,7 +146,7 @@ impl Score {
 /// Returns a bundle's learning curve: the scores of its recent jobs that used knowledge, oldest first and ending with
 /// `row`. `earlier` must be newest first. Jobs that reused all their work are skipped, and the curve is empty if it
 /// would have only one score.
-pub fn curve<'a>(row: &'a JobRow, earlier: impl Iterator<Item = &'a JobRow>) -> Vec<f64> {
+pub fn learning_curve<'a>(row: &'a JobRow, earlier: impl Iterator<Item = &'a JobRow>) -> Vec<f64> {
     let has_worked = |job: &JobRow| job.tasks_reused == 0 || job.spent.agents > 0;
     let sums = |job: &'a JobRow| {
         let score = job.score.as_ref();
@@ -167,12 +167,12 @@ pub fn curve<'a>(row: &'a JobRow, earlier: impl Iterator<Item = &'a JobRow>) -> 
 }
 
 /// Returns the proportion of successful runs, with its Wilson interval.
-pub fn share(well: u64, runs: u64) -> Interval {
+pub fn success_rate(well: u64, runs: u64) -> Interval {
     Interval::wilson(well as f64 / runs.max(1) as f64, runs as f64)
 }
 
 /// Formats one task's score for a table column.
-pub fn of_task(score: &TaskScore) -> String {
+pub fn format_task_score(score: &TaskScore) -> String {
     let number = f64::from(score.score_milli) / 1000.0;
     let mark = if score.arm == Some(Arm::Control) {
         " (control)"
@@ -188,7 +188,7 @@ fn format_mean(mean: &MeanScore) -> String {
         low,
         high,
     } = mean.score;
-    let tasks = display::counted(mean.tasks, "task");
+    let tasks = display::count_with_noun(mean.tasks, "task");
     format!("{score:.2} ({low:.2} to {high:.2}) over {tasks}")
 }
 
@@ -200,7 +200,7 @@ fn format_gain(gain: &Interval) -> String {
     )
 }
 
-const fn plus(one: ScoreSum, other: ScoreSum) -> ScoreSum {
+const fn add_sums(one: ScoreSum, other: ScoreSum) -> ScoreSum {
     ScoreSum {
         tasks: one.tasks + other.tasks,
         sum_milli: one.sum_milli + other.sum_milli,
@@ -217,7 +217,10 @@ fn mean(sum: ScoreSum) -> Option<MeanScore> {
 
 // Former names, for backward compatibility.
 #[doc(hidden)]
-pub use self::{GainUnknownReason as Unknown, MeanScore as Mean, ScoreSource as By};
+pub use self::{
+    GainUnknownReason as Unknown, MeanScore as Mean, ScoreSource as By, format_task_score as of_task,
+    learning_curve as curve, success_rate as share,
+};
 
 #[cfg(test)]
 mod tests;

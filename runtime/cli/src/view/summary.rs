@@ -211,9 +211,9 @@ impl Summary {
         let tasks = format!(
             "{} of {}",
             display::count(self.tasks_succeeded),
-            display::counted(self.tasks, "task")
+            display::count_with_noun(self.tasks, "task")
         );
-        let time = display::time(self.elapsed_ms);
+        let time = display::duration(self.elapsed_ms);
         console.line(format!(
             "  work     {tasks} done in {time}, {}",
             display::amount(&self.spent)
@@ -226,10 +226,10 @@ impl Summary {
             console.line(format!("  lessons  {line}"))?;
         }
         if self.tasks_reused > 0 {
-            let reused = display::counted(self.tasks_reused, "task");
+            let reused = display::count_with_noun(self.tasks_reused, "task");
             let wall = match self.saved.wall_ms {
                 0 => String::new(),
-                milliseconds => format!(", {}", display::time(milliseconds)),
+                milliseconds => format!(", {}", display::duration(milliseconds)),
             };
             let fresh = self
                 .result
@@ -246,7 +246,7 @@ impl Summary {
             console.line(format!("  warning  {}", display::sanitize_line(warning)))?;
         }
         if let Some(detail) = &self.detail {
-            console.line(format!("  why      {}", display::shortened(detail, 400)))?;
+            console.line(format!("  why      {}", display::shorten(detail, 400)))?;
         }
         if !self.earlier.is_empty() {
             console.line("  earlier  these files remain from an earlier run:")?;
@@ -254,7 +254,7 @@ impl Summary {
                 console.line(format!("           {}", file.display()))?;
             }
         }
-        self.last_fields()
+        self.closing_fields()
             .lines(8)
             .try_for_each(|line| console.line(line))
     }
@@ -281,17 +281,17 @@ impl Summary {
     }
 
     /// Returns the effects, the open questions and the next commands.
-    fn last_fields(&self) -> LabelledLines {
+    fn closing_fields(&self) -> LabelledLines {
         let mut fields = self.effects.fields(self.job_id, &self.call);
         for question in &self.questions {
-            let detail = display::shortened(self.detail.as_deref().unwrap_or_default(), 400);
+            let detail = display::shorten(self.detail.as_deref().unwrap_or_default(), 400);
             if !question.about.is_empty() || !detail.contains(&question.text) {
                 fields.add("asks", question.lines());
             }
             fields.add("next", [question.command.clone()]);
         }
         // Calls that need a person are listed with their own commands.
-        if self.questions.is_empty() && !ledger::is_parked(self.reason) {
+        if self.questions.is_empty() && !ledger::waits_for_person(self.reason) {
             fields.add("next", [self.next.clone()]);
         }
         fields
@@ -318,7 +318,7 @@ pub fn resume_command(row: &JobRow, call: &CliInvocation) -> Option<String> {
     if row.status.is_terminal()
         || row.reason == Some(ReasonCode::Unanswered)
         || is_held
-        || ledger::is_parked(row.reason)
+        || ledger::waits_for_person(row.reason)
     {
         return None;
     }
@@ -362,9 +362,9 @@ fn describe_result(result: &ResultSummary) -> String {
     if result.claims == 0 {
         return "no passage was found that answers the question".to_owned();
     }
-    let claims = display::counted(result.claims, "claim");
-    let sections = display::counted(result.sections, "section");
-    let citations = display::counted(result.citations, "quotation");
+    let claims = display::count_with_noun(result.claims, "claim");
+    let sections = display::count_with_noun(result.sections, "section");
+    let citations = display::count_with_noun(result.citations, "quotation");
     format!("{claims} in {sections}, backed by {citations}")
 }
 
@@ -379,7 +379,7 @@ fn print_file_list(
     }
     console.line(format!(
         "  {word:8} {}, {meaning}:",
-        display::counted(names.len() as u64, "file")
+        display::count_with_noun(names.len() as u64, "file")
     ))?;
     abbreviate_list(names)
         .iter()

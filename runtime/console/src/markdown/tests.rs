@@ -27,7 +27,7 @@ fn structure_is_rendered_and_everything_else_stays_text() {
             "<pre>&lt;script&gt;x&lt;/script&gt;\n</pre><p>a &lt;!-- b --&gt;</p>",
         ),
     ] {
-        assert_eq!(elements(source).as_deref(), Some(expected));
+        assert_eq!(render_elements(source).as_deref(), Some(expected));
     }
 }
 

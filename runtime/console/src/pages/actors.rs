@@ -1,6 +1,6 @@
 //! The live supervision tree of each node, and the confirmation page for crashing an actor.
 
-use anthill_api::actors::branches;
+use anthill_api::actors::branch_prefixes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::actor_tree::{ActorKind, ActorRow, ActorTree, NodeTree};
 use anthill_contracts::ports::identity::CallerRole;
@@ -9,7 +9,7 @@ use maud::{Markup, html};
 
 use crate::layout::PageContent;
 use crate::visit::Visit;
-use crate::widgets::{badge, loaded, message, table};
+use crate::widgets::{badge, message, render_loaded, table};
 
 const COLUMNS: [&str; 7] = [
     "Actor",
@@ -26,14 +26,14 @@ pub(super) async fn page(visit: &Visit) -> PageContent {
     let content = html! {
         h1 { "Supervision tree" }
         p.muted { "The supervisors and actors that are alive now. A job that is paused or has ended has none." }
-        div #actors { (loaded(&tree, |tree| html! { @for node in &tree.nodes { (node_tree(visit, node)) } })) }
+        div #actors { (render_loaded(&tree, |tree| html! { @for node in &tree.nodes { (node_tree(visit, node)) } })) }
     };
     PageContent::live("Supervision tree", content)
 }
 
 fn node_tree(visit: &Visit, node: &NodeTree) -> Markup {
-    let rows = html! { @for (branch, row) in branches(&node.actors).into_iter().zip(&node.actors) { tr {
-        td { span.branch { (branch) } (name(row)) }
+    let rows = html! { @for (branch, row) in branch_prefixes(&node.actors).into_iter().zip(&node.actors) { tr {
+        td { span.branch { (branch) } (actor_name(row)) }
         td.text {
             @if let Some(strategy) = row.strategy { code { (strategy.as_str()) } " " }
             (row.assignment.as_deref().unwrap_or_default())
@@ -52,7 +52,7 @@ fn node_tree(visit: &Visit, node: &NodeTree) -> Markup {
     } }
 }
 
-fn name(row: &ActorRow) -> Markup {
+fn actor_name(row: &ActorRow) -> Markup {
     match (row.job_id, row.task_id) {
         (Some(job_id), Some(task_id)) => html! {
             a href={ "jobs/" (job_id) "/tasks/" (task_id) } { (row.role.as_ref().unwrap_or(&row.name)) }
@@ -77,5 +77,5 @@ pub(super) fn confirm(visit: &Visit) -> Result<PageContent, UserError> {
             div.answers { button.danger { "Confirm" } a.button href="tree" { "Back" } }
         }))
     } };
-    Ok(PageContent::fixed("Confirm", content))
+    Ok(PageContent::non_live("Confirm", content))
 }

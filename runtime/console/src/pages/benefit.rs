@@ -1,7 +1,7 @@
 //! The benefit of knowledge: the gain over the control group and the added tokens, in total, by kind and over time.
 
 use anthill_contracts::knowledge::benefit::{Benefit, GroupComparison, GroupScore, PeriodBenefit};
-use anthill_text::humanize::counted;
+use anthill_text::humanize::count_with_noun;
 use maud::{Markup, html};
 
 use super::chart::{self, Point};
@@ -60,7 +60,7 @@ fn over_time(periods: &[PeriodBenefit]) -> Markup {
     });
     let rows = html! { @for period in periods { tr { td { (time(period.from)) } (cells(&period.total)) } } };
     html! {
-        div.pair { (chart::lines(&scores.collect::<Vec<_>>(), &chart::SCORE)) (chart::lines(&added.collect::<Vec<_>>(), &chart::ADDED_TOKENS)) }
+        div.pair { (chart::line_chart(&scores.collect::<Vec<_>>(), &chart::SCORE)) (chart::line_chart(&added.collect::<Vec<_>>(), &chart::ADDED_TOKENS)) }
         details open[periods.is_empty()] { summary { "Gain by period" } (table(&columns("From"), rows, "Only the 100 busiest kinds have periods.")) }
     }
 }
@@ -84,7 +84,7 @@ fn gain(comparison: &GroupComparison) -> Markup {
 }
 
 fn score(group: GroupScore) -> Markup {
-    html! { @if let Some(score) = group.score { (format!("{:.0} % ", score * 100.0)) } small.muted { (counted(group.runs, "run")) } }
+    html! { @if let Some(score) = group.score { (format!("{:.0} % ", score * 100.0)) } small.muted { (count_with_noun(group.runs, "run")) } }
 }
 
 fn tokens(comparison: &GroupComparison) -> Markup {

@@ -12,19 +12,19 @@ use anthill_contracts::ports::calls::{CallRow, CallView};
 use anthill_contracts::ports::identity::{CallerRole, caller_id};
 use anthill_contracts::ports::store::{JobRow, TaskRow};
 use anthill_text::escape;
-use anthill_text::line::shortened;
+use anthill_text::line::shorten;
 use maud::{Markup, html};
 
-use crate::site::url;
+use crate::site::url_with_query;
 use crate::visit::Visit;
-use crate::widgets::{job_link, loaded, message, reasons, short_id, text, time};
+use crate::widgets::{job_link, message, reasons, render_loaded, short_id, text, time};
 
 fn missing_permission(permission: &str) -> Markup {
     html! { p.muted { "Answering this requires " (permission) "." } }
 }
 
 /// Renders a call with its exact arguments, and also returns the arguments as text.
-fn call(view: &CallView) -> (Markup, String) {
+fn render_call(view: &CallView) -> (Markup, String) {
     let CallRow {
         tool,
         job_id,
@@ -57,7 +57,7 @@ fn call(view: &CallView) -> (Markup, String) {
 }
 
 pub(super) fn approval(visit: &Visit, view: &CallView) -> Markup {
-    let (Some(approval), (shown, arguments)) = (&view.row.approval, call(view)) else {
+    let (Some(approval), (shown, arguments)) = (&view.row.approval, render_call(view)) else {
         return html! {};
     };
     let action = |verb: &str| format!("approvals/{}/{verb}", approval.approval_id);
@@ -106,7 +106,7 @@ pub(super) fn effect_in_doubt(visit: &Visit, view: &CallView) -> Markup {
     ];
     html! {
         article.card id={ (view.row.call_id) "-" (view.row.sends) } data-keep {
-            (call(view).0)
+            (render_call(view).0)
             p { "Check in the target system whether this write happened. Its idempotency key is " code { (view.row.call_id) } "." }
             @if visit.me.approver || visit.has_role(CallerRole::Operator) {
                 (visit.form(&format!("effects/{}/resolve", view.row.call_id), html! {
@@ -126,7 +126,7 @@ pub(super) fn effect_in_doubt(visit: &Visit, view: &CallView) -> Markup {
 fn heading(job: &JobRow) -> Markup {
     html! {
         h3 { a href={ "jobs/" (job.job_id) } { (job.name) } " " (short_id(job.job_id)) }
-        p.muted { (shortened(&job.goal, 200)) " · tenant " (job.tenant) }
+        p.muted { (shorten(&job.goal, 200)) " · tenant " (job.tenant) }
     }
 }
 
@@ -160,14 +160,14 @@ pub(super) fn stopped_job(visit: &Visit, job: &JobRow, why: &Result<JobExplanati
     html! {
         article.card id={ (job.job_id) "-" (job.epoch) } data-keep {
             (heading(job))
-            (loaded(why, reasons))
+            (render_loaded(why, reasons))
             @if visit.has_role(CallerRole::Developer) { div.answers {
                 @match job.reason {
                     Some(ReasonCode::BudgetExhausted(dimension)) => (visit.form(&resume, raise_limit_fields(job, dimension))),
                     None | Some(ReasonCode::Held) => {},
                     Some(_) => (visit.form(&resume, html! { button.primary { "Resume" } })),
                 }
-                a.button href=(url("jobs/cancel", &[("job", &job.job_id.to_string())])) { "Cancel…" }
+                a.button href=(url_with_query("jobs/cancel", &[("job", &job.job_id.to_string())])) { "Cancel…" }
             } }
         }
     }

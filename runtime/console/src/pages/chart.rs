@@ -73,13 +73,13 @@ pub(super) fn job_costs(Trend { periods, .. }: &Trend) -> Markup {
     html! { @if !periods.is_empty() { details {
         summary { "Cost per success in jobs" }
         p.muted { "Scored tasks of the newest 1,000 jobs, of all kinds, in periods with equally many tasks." }
-        div.pair { (lines(&points.collect::<Vec<_>>(), &measure)) div {} }
+        div.pair { (line_chart(&points.collect::<Vec<_>>(), &measure)) div {} }
         (table(&["Until", "#Tasks with lessons", "#Per success", "#Control tasks", "#Per success"], rows, ""))
     } } }
 }
 
 /// Renders a line chart with one line each for the treatment and control groups.
-pub(super) fn lines(periods: &[Point], measure: &Measure) -> Markup {
+pub(super) fn line_chart(periods: &[Point], measure: &Measure) -> Markup {
     let series: [(&str, Vec<_>); 2] = [
         ("treated", periods.iter().map(|period| period.treated).collect()),
         ("control", periods.iter().map(|period| period.control).collect()),

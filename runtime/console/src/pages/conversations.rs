@@ -15,7 +15,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::layout::PageContent;
 use crate::visit::Visit;
-use crate::widgets::{badge, cost, job_link, loaded, message, stats, table, tenant_field, text, time};
+use crate::widgets::{badge, cost, job_link, message, render_loaded, stats, table, tenant_field, text, time};
 
 /// Number of entries in one API response.
 const PAGE_ENTRIES: u64 = 64;
@@ -52,7 +52,7 @@ pub(super) async fn list(visit: &Visit) -> PageContent {
     let content = html! {
         h1 { "Conversations" }
         form.filters action="conversations" { label { "Key" input name="key"; } (tenant) button { "Find" } }
-        (loaded(&found, |(page, calls)| {
+        (render_loaded(&found, |(page, calls)| {
             let rows = html! { @for row in &page.rows { tr {
                 td.text { a href=(visit.link("conversations", &[("key", &row.key)])) { (row.key) } }
                 td.text { (row.user.as_deref().unwrap_or_default()) }

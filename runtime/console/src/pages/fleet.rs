@@ -12,9 +12,9 @@ use maud::{Markup, html};
 
 use super::switches;
 use crate::layout::PageContent;
-use crate::site::url;
+use crate::site::url_with_query;
 use crate::visit::Visit;
-use crate::widgets::{badge, cost, empty, job_link, loaded, message, section, sentence, table, time};
+use crate::widgets::{badge, cost, empty, job_link, message, render_loaded, section, sentence, table, time};
 
 /// Maximum number of leases that are listed.
 const LEASES_MAX: usize = 25;
@@ -36,21 +36,21 @@ pub(super) async fn page(visit: &Visit) -> PageContent {
     };
     let content = html! {
         h1 { "Fleet" }
-        div #health { (loaded(&health, |health| html! {
+        div #health { (render_loaded(&health, |health| html! {
             p.muted { (badge(if health.hindrances.is_empty() { "ok" } else { "failing" })) " anthill " (health.version) }
             @for text in health.hindrances.iter().chain(&health.warnings) { div.problem { p { (sentence(text)) } } }
         })) }
-        (section("Holds and levels", html! { (switches) (loaded(&holds.and_then(|holds| Ok((holds, levels?))), |(holds, levels)| restrictions(visit, holds, levels))) }))
-        (section("Tenants", loaded(&tenants, |tenants| budgets(tenants))))
+        (section("Holds and levels", html! { (switches) (render_loaded(&holds.and_then(|holds| Ok((holds, levels?))), |(holds, levels)| restrictions(visit, holds, levels))) }))
+        (section("Tenants", render_loaded(&tenants, |tenants| budgets(tenants))))
         (section("Nodes", match &nodes {
             Err(problem) if problem.code == &codes::FLEET_NONE => empty("This daemon runs alone. To share lessons with others, see `anthill node --help`."),
-            nodes => loaded(nodes, |nodes| members(nodes)),
+            nodes => render_loaded(nodes, |nodes| nodes_table(nodes)),
         }))
         div.pair {
-            (section("Leases", loaded(&activity, leases)))
-            (section("Providers", loaded(&activity, providers)))
+            (section("Leases", render_loaded(&activity, leases)))
+            (section("Providers", render_loaded(&activity, providers)))
         }
-        (section("Workers", loaded(&activity, workers)))
+        (section("Workers", render_loaded(&activity, workers)))
         @if let Ok(DaemonActivity { triggers: Some(all), webhooks: Some(endpoints), .. }) = &activity {
             (section("Triggers", triggers(all)))
             (section("Webhooks", webhooks(endpoints)))
@@ -72,7 +72,7 @@ fn restrictions(visit: &Visit, holds: &[Hold], levels: &[Degradation]) -> Markup
             td { (if tenant.is_empty() { "all" } else { tenant }) }
             td.main { (what) }
             td { @if visit.has_role(least) && (visit.me.tenant.is_none() || !tenant.is_empty()) {
-                a href=(url(action, &[("scope", &scope.to_string()), ("tenant", tenant), ("level", "0")])) { (name) }
+                a href=(url_with_query(action, &[("scope", &scope.to_string()), ("tenant", tenant), ("level", "0")])) { (name) }
             } }
         } }
     };
@@ -98,7 +98,7 @@ fn budgets(tenants: &[TenantRow]) -> Markup {
         } }
     };
     let rows = html! { @for row in tenants { tr {
-        td { a href=(url("jobs", &[("tenant", row.tenant.as_str())])) { (row.tenant) } }
+        td { a href=(url_with_query("jobs", &[("tenant", row.tenant.as_str())])) { (row.tenant) } }
         td.number { (count(row.jobs)) }
         td.number { (count(row.agents)) " " small.muted { (count(row.waiting)) " queued" } }
         (usage(&row.hour, &row.budget.hour)) (usage(&row.today, &row.budget.day)) (usage(&row.month, &row.budget.month))
@@ -117,7 +117,7 @@ fn budgets(tenants: &[TenantRow]) -> Markup {
     )
 }
 
-fn members(nodes: &[FleetNode]) -> Markup {
+fn nodes_table(nodes: &[FleetNode]) -> Markup {
     let rows = html! { @for node in nodes { tr {
         td.main { (node.name) " " small.muted { (node.address) } @if let Some(problem) = &node.problem { div.muted { (problem) } } }
         td {

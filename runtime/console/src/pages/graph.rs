@@ -3,7 +3,7 @@
 use anthill_api::tree::{JobTaskTree, NodeTotals};
 use anthill_contracts::job::budget::Usd;
 use anthill_contracts::job::plan::{Plan, PlanNode};
-use anthill_text::line::shortened;
+use anthill_text::line::shorten;
 use maud::{Markup, html};
 
 use crate::visit::Visit;
@@ -66,14 +66,14 @@ pub(super) fn plan(visit: &Visit, plan: &Plan, tree: Option<&JobTaskTree>) -> Ma
             }
             @for (node, (x, y)) in plan.iter().zip(&places) {
                 a href={ (visit.link_with_query(&visit.path, &[("node", &node.id), ("from", "")])) "#timeline" } transform={ "translate(" (x) " " (y) ")" } {
-                    (shape(node, tree.and_then(|tree| tree.nodes.iter().find(|totals| totals.node == node.id))))
+                    (node_box(node, tree.and_then(|tree| tree.nodes.iter().find(|totals| totals.node == node.id))))
                 }
             }
         }
     } }
 }
 
-fn shape(node: &PlanNode, totals: Option<&NodeTotals>) -> Markup {
+fn node_box(node: &PlanNode, totals: Option<&NodeTotals>) -> Markup {
     let state = match totals {
         Some(totals) if totals.failed > 0 => "failed",
         Some(totals) if totals.running > 0 => "running",
@@ -87,8 +87,8 @@ fn shape(node: &PlanNode, totals: Option<&NodeTotals>) -> Markup {
     html! {
         title { (node.id) ", " (kind) @if !node.deps.is_empty() { ", after " (node.deps.join(", ")) } }
         rect class=(state) width=(WIDTH) height=(HEIGHT) rx="8" {}
-        text.name x="12" y="22" { (shortened(&node.id, 19)) }
-        text x="12" y="39" { (shortened(&kind, 24)) }
+        text.name x="12" y="22" { (shorten(&node.id, 19)) }
+        text x="12" y="39" { (shorten(&kind, 24)) }
         @if let Some(totals) = totals { text x="12" y="56" {
             (totals.succeeded) "/" (totals.tasks) " done · " @if totals.failed > 0 { (totals.failed) " failed" } @else { (Usd(totals.spent.usd_micro)) }
         } }

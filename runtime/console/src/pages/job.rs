@@ -7,15 +7,15 @@ use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::identity::CallerRole;
 use anthill_contracts::ports::services::JobView;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
-use anthill_text::humanize::counted;
-use anthill_text::line::shortened;
+use anthill_text::humanize::count_with_noun;
+use anthill_text::line::shorten;
 use maud::{Markup, html};
 
 use super::{jobs, outputs, overview, transcript, verdict};
 use crate::layout::PageContent;
-use crate::site::url;
+use crate::site::url_with_query;
 use crate::visit::Visit;
-use crate::widgets::{cost, empty, job_link, loaded, score, section, table, time};
+use crate::widgets::{cost, empty, job_link, render_loaded, score, section, table, time};
 
 const TABS: [(&str, &str); 4] = [
     ("", "Overview"),
@@ -52,18 +52,18 @@ pub(super) async fn page(
             @if visit.has_role(CallerRole::Developer) && !job.status.is_terminal() { div.answers {
                 @if matches!(job.reason, Some(ReasonCode::AwaitingApproval | ReasonCode::EffectInDoubt | ReasonCode::Unanswered)) {}
                 @else if job.status == JobStatus::Paused { (visit.form(&format!("jobs/{id}/resume"), html! { button { "Resume" } })) }
-                @else { a.button href=(url("fleet/pause", &[("scope", &format!("job:{id}"))])) { "Pause…" } }
-                a.button href=(url("jobs/cancel", &[("job", &id)])) { "Cancel…" }
+                @else { a.button href=(url_with_query("fleet/pause", &[("scope", &format!("job:{id}"))])) { "Pause…" } }
+                a.button href=(url_with_query("jobs/cancel", &[("job", &id)])) { "Cancel…" }
             } }
         }
-        p.goal { (shortened(&job.goal, 2000)) }
+        p.goal { (shorten(&job.goal, 2000)) }
         p.muted {
             code.id { (id) } " · tenant " (job.tenant) @if let Some(bundle) = &job.bundle { " · bundle " (bundle) }
             " · " (time(job.submitted_at)) @if let Some(parent) = job.parent() { " · child of " (job_link(parent)) }
             @if let Some(submitter) = &job.submitter { " by " (submitter) }
             @if let Some(fork) = job.provenance.as_ref().and_then(|provenance| provenance.fork) { " · fork of " (job_link(fork.parent)) }
-            @if let Some(user) = &job.user { " · for " a href=(url("jobs", &[("user", user)])) { (user) } }
-            @for label in job.labels.iter().map(|(name, value)| format!("{name}={value}")) { " · " a href=(url("jobs", &[("label", &label)])) { (label) } }
+            @if let Some(user) = &job.user { " · for " a href=(url_with_query("jobs", &[("user", user)])) { (user) } }
+            @for label in job.labels.iter().map(|(name, value)| format!("{name}={value}")) { " · " a href=(url_with_query("jobs", &[("label", &label)])) { (label) } }
         }
         nav.tabs aria-label="Job" { @for (path, name) in TABS { a href={ "jobs/" (id) (path) } aria-current=[(path == tab).then_some("page")] { (name) } } }
         (content)
@@ -111,7 +111,7 @@ async fn compare(visit: &Visit, job: &JobRow) -> Markup {
             button { "Compare" }
         }
         @if other.is_empty() { (empty("Enter the id of another job of this tenant.")) }
-        @else { (loaded(&api.get(&format!("jobs/{}/diff", job.job_id), &[("from", &other)]).await, comparison)) }
+        @else { (render_loaded(&api.get(&format!("jobs/{}/diff", job.job_id), &[("from", &other)]).await, comparison)) }
     }
 }
 
@@ -130,7 +130,7 @@ fn comparison(comparison: &JobComparison) -> Markup {
         (table(&["Job", "State", "#Cost", "#Score"], jobs, ""))
         (section("Differences", html! {
             (table(&["Aspect", "Other job", "This job"], differences, "The jobs do not differ."))
-            @if comparison.more > 0 { p.muted { (counted(comparison.more, "more difference")) " not shown." } }
+            @if comparison.more > 0 { p.muted { (count_with_noun(comparison.more, "more difference")) " not shown." } }
             @if !equal.is_empty() { p.muted { "Equal: " (equal.join(", ")) "." } }
         }))
     }

@@ -7,16 +7,16 @@ use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::identity::CallerRole;
 use anthill_contracts::ports::services::{BundleRow, JobView};
 use anthill_contracts::ports::store::{JobRow, JobStatus};
-use anthill_text::humanize::{count, counted};
-use anthill_text::line::shortened;
+use anthill_text::humanize::{count, count_with_noun};
+use anthill_text::line::shorten;
 use maud::{Markup, html};
 
 use crate::actions::BULK_JOBS_MAX;
 use crate::layout::PageContent;
-use crate::site::invalid;
+use crate::site::invalid_request;
 use crate::visit::Visit;
 use crate::widgets::{
-    badge, cost, empty, holds_notice, loaded, score, select, short_id, table, tenant_field, time,
+    badge, cost, empty, holds_notice, render_loaded, score, select, short_id, table, tenant_field, time,
 };
 use crate::{sessions, upload};
 
@@ -25,13 +25,13 @@ const PREVIEW_JOBS: usize = 50;
 
 /// Returns midnight UTC, `days` days after `date`, as Unix milliseconds. Returns an empty string if `date` is
 /// empty.
-fn midnight(date: &str, days: i64) -> Result<String, UserError> {
+fn midnight_millis(date: &str, days: i64) -> Result<String, UserError> {
     if date.is_empty() {
         return Ok(String::new());
     }
     let start: jiff::Timestamp = format!("{date}T00:00Z")
         .parse()
-        .map_err(|_| invalid("invalid date: expected one such as 2026-03-31"))?;
+        .map_err(|_| invalid_request("invalid date: expected one such as 2026-03-31"))?;
     Ok((start.as_millisecond() + days * 86_400_000).max(0).to_string())
 }
 
@@ -55,8 +55,8 @@ async fn matching_jobs(
                 ("user", visit.query.get("user")),
                 ("label", visit.query.get("label")),
                 ("trouble", visit.query.get("trouble")),
-                ("since", &midnight(visit.query.get("from"), 0)?),
-                ("until", &midnight(visit.query.get("to"), 1)?),
+                ("since", &midnight_millis(visit.query.get("from"), 0)?),
+                ("until", &midnight_millis(visit.query.get("to"), 1)?),
                 ("calls", if wants_calls { "true" } else { "false" }),
                 ("before", before),
                 ("limit", limit),
@@ -92,7 +92,7 @@ pub(super) async fn list(visit: &Visit) -> PageContent {
             button { "Filter" }
             a.button href=(visit.link("jobs", &[("bundle", CALL_BUNDLE)])) { "Model calls" }
         }
-        div #jobs { (loaded(&page, |page| html! {
+        div #jobs { (render_loaded(&page, |page| html! {
             (rows(visit, page.rows.iter(), match (&page.next, is_filtered) {
                 (Some(_), _) => "No match among these 10,000 jobs. Choose Older to search further.",
                 (None, true) => "No job matches. Change or clear the filters.",
@@ -113,7 +113,7 @@ fn rows<'a>(visit: &Visit, jobs: impl Iterator<Item = &'a JobView>, if_empty: &s
             td.main {
                 a href={ "jobs/" (job.job_id) } { (job.name) } " " (short_id(job.job_id))
                 @if visit.me.tenant.is_none() { " " small.muted { (job.tenant) } }
-                div.muted { (shortened(&job.goal, 110)) }
+                div.muted { (shorten(&job.goal, 110)) }
             }
             td { @if *is_queued { "queued" } @else { (status(job)) } }
             td.number { (count(job.tasks_succeeded)) " / " (count(job.tasks)) }
@@ -140,7 +140,7 @@ pub(super) fn status(job: &JobRow) -> Markup {
 /// Returns the jobs that an action applies to, and whether there may be more.
 async fn affected_jobs(visit: &Visit, states: &[JobStatus]) -> Result<(Vec<JobView>, bool), UserError> {
     if !visit.query.get("job").is_empty() {
-        let job_id: JobId = visit.query.get("job").parse().map_err(invalid)?;
+        let job_id: JobId = visit.query.get("job").parse().map_err(invalid_request)?;
         let job: JobView = visit.api.get(&format!("jobs/{job_id}"), &[]).await?;
         return Ok((
             Vec::from_iter(states.contains(&job.row.status).then_some(job)),
@@ -177,7 +177,7 @@ pub(super) async fn confirm(visit: &Visit, verb: &str) -> Result<PageContent, Us
         ),
     };
     let (jobs, has_more) = affected_jobs(visit, states).await?;
-    let title = format!("{title} {}", counted(jobs.len() as u64, "job"));
+    let title = format!("{title} {}", count_with_noun(jobs.len() as u64, "job"));
     let ids = jobs.iter().map(|job| job.row.job_id.to_string());
     let back = match visit.query.get("job") {
         "" => visit.link_with_query("jobs", &[]),
@@ -196,17 +196,17 @@ pub(super) async fn confirm(visit: &Visit, verb: &str) -> Result<PageContent, Us
             @if jobs.len() > PREVIEW_JOBS { p.muted { "And " (jobs.len() - PREVIEW_JOBS) " more." } }
         }
     };
-    Ok(PageContent::fixed(title, content))
+    Ok(PageContent::non_live(title, content))
 }
 
-pub(super) async fn form(visit: &Visit) -> PageContent {
+pub(super) async fn new_job_form(visit: &Visit) -> PageContent {
     let bundles = visit.api.rows::<BundleRow>("bundles").await.unwrap_or_default();
     let content = html! {
         h1 { "New job" }
         (holds_notice(visit).await)
         form.card.column method="post" action="jobs/new" enctype="multipart/form-data" {
             (visit.csrf_field())
-            input type="hidden" name="key" value=(sessions::random());
+            input type="hidden" name="key" value=(sessions::random_secret());
             label { "Goal" textarea name="goal" rows="3" placeholder="What do these documents say about refunds?" {} }
             label {
                 "Documents" input type="file" name="documents" multiple data-bytes-max=(upload::BYTES_MAX);
@@ -235,5 +235,5 @@ pub(super) async fn form(visit: &Visit) -> PageContent {
             button.primary { "Submit job" }
         }
     };
-    PageContent::fixed("New job", content)
+    PageContent::non_live("New job", content)
 }

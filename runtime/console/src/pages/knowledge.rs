@@ -9,15 +9,17 @@ use anthill_contracts::knowledge::report::{
 use anthill_contracts::knowledge::signal::{FactOrigin, SignalBody, SignalState};
 use anthill_contracts::ports::fleet::FleetNode;
 use anthill_contracts::ports::identity::CallerRole;
-use anthill_text::humanize::{count, counted};
-use anthill_text::line::shortened;
+use anthill_text::humanize::{count, count_with_noun};
+use anthill_text::line::shorten;
 use maud::{Markup, html};
 
 use super::benefit;
 use super::chart::{self, gain};
 use crate::layout::PageContent;
 use crate::visit::Visit;
-use crate::widgets::{badge, job_link, loaded, section, select, short_id, stats, table, tenant_field, time};
+use crate::widgets::{
+    badge, job_link, render_loaded, section, select, short_id, stats, table, tenant_field, time,
+};
 
 /// Maximum number of tasks that a confirmation page lists.
 const PREVIEW_TASKS: usize = 50;
@@ -42,8 +44,8 @@ pub(super) async fn list(visit: &Visit) -> PageContent {
     let tenant = tenant_field(visit, "default").await;
     let content = html! {
         h1 { "Knowledge" }
-        (loaded(&totals, |totals| benefit::report(visit, &totals.benefit)))
-        (loaded(&trend, chart::job_costs))
+        (render_loaded(&totals, |totals| benefit::report(visit, &totals.benefit)))
+        (render_loaded(&trend, chart::job_costs))
         (section("Lessons", html! {
             @if let Ok(KnowledgeStats { stats: totals, .. }) = &totals {
                 p.muted { (count(totals.signals.get("active").copied().unwrap_or(0))) " of " (count(totals.signals.values().sum())) " are active." }
@@ -54,7 +56,7 @@ pub(super) async fn list(visit: &Visit) -> PageContent {
                 (tenant)
                 button { "Filter" }
             }
-            (loaded(&page, |page| html! {
+            (render_loaded(&page, |page| html! {
                 (table(&["Lesson", "State", "#Runs", "#Gain in points, 95 % interval"], lessons(visit, &page.rows), "No lesson matches. Jobs add lessons as their work is checked."))
                 @if let Some(next) = &page.next { a.button href=(visit.link_with_query("knowledge", &[("from", next)])) { "Next" } }
             }))
@@ -67,7 +69,7 @@ fn lessons(visit: &Visit, rows: &[SignalRow]) -> Markup {
     // List text lessons, which users and their agents wrote, before the strategies, most of which are built in.
     let (lessons, strategies): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.body.text().is_some());
     html! { @for row in lessons.into_iter().chain(strategies) { tr id=(row.signal) {
-        td.main { a href=(visit.link(&format!("knowledge/{}", row.signal), &[])) { (shortened(&signal_text(&row.body), 160)) } div.muted { (row.scope) " · " (row.source) } }
+        td.main { a href=(visit.link(&format!("knowledge/{}", row.signal), &[])) { (shorten(&signal_text(&row.body), 160)) } div.muted { (row.scope) " · " (row.source) } }
         td { (badge(row.state.as_str())) @if row.pinned { " " (badge("pinned")) } }
         td.number { (format!("{:.0}", row.runs)) }
         td.number { (gain((row.runs > 0.0 || row.gain.mean.abs() > 0.0005).then_some(&row.gain))) }
@@ -154,15 +156,15 @@ pub(super) async fn confirm(visit: &Visit, signal: &str) -> Result<PageContent, 
             ("Recalls by outside agents", html! { (count(reach.recalls)) }),
         ]))
         @if let Some(elsewhere) = &reach.elsewhere { p {
-            "On " (counted(elsewhere.nodes, "other node")) ": " (counted(elsewhere.runs, "run")) " in " (counted(elsewhere.jobs, "job")) "."
+            "On " (count_with_noun(elsewhere.nodes, "other node")) ": " (count_with_noun(elsewhere.runs, "run")) " in " (count_with_noun(elsewhere.jobs, "job")) "."
             @if !elsewhere.unanswered.is_empty() { " Unknown, because they did not respond: " (elsewhere.unanswered.join(", ")) "." }
         } } @else if visit.me.tenant.is_some() { p.muted { "These figures cover the runs on this node." } }
         (visit.form(&visit.path, html! {
             input type="hidden" name="then" value=(back);
-            div.answers { button.danger { "Revoke " (counted(reach.revoked.len() as u64, "lesson")) } a.button href=(back) { "Back" } }
+            div.answers { button.danger { "Revoke " (count_with_noun(reach.revoked.len() as u64, "lesson")) } a.button href=(back) { "Back" } }
         }))
         @if !reach.tasks.is_empty() { (section("Affected tasks", table(&["Job", "Task", "#Tool calls"], tasks, ""))) }
         @if reach.tasks.len() > PREVIEW_TASKS { p.muted { "And " (reach.tasks.len() - PREVIEW_TASKS) " more." } }
     };
-    Ok(PageContent::fixed("Revoke", content))
+    Ok(PageContent::non_live("Revoke", content))
 }

@@ -4,14 +4,14 @@ use anthill_api::Page;
 use anthill_contracts::job::document::SkippedFile;
 use anthill_contracts::ports::inspection::CitedSource;
 use anthill_contracts::ports::store::{ArtifactRow, JobRow, TaskRow};
-use anthill_text::humanize::{count, counted};
+use anthill_text::humanize::{count, count_with_noun};
 use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::task_tree::task_link;
-use crate::site::url;
+use crate::site::url_with_query;
 use crate::visit::Visit;
-use crate::widgets::{badge, empty, loaded, section, short_id, table, text, time};
+use crate::widgets::{badge, empty, render_loaded, section, short_id, table, text, time};
 
 /// The parts of a brief that are shown.
 #[derive(Deserialize)]
@@ -42,7 +42,7 @@ struct Citation {
     location: Option<String>,
 }
 
-fn download(job: &JobRow, digest: &str, name: &str) -> Markup {
+fn download_link(job: &JobRow, digest: &str, name: &str) -> Markup {
     html! { p { a.button href={ "jobs/" (job.job_id) "/bodies/" (digest) } download=(name) { "Download" } } }
 }
 
@@ -61,13 +61,13 @@ pub(super) async fn result(visit: &Visit, job: &JobRow) -> Markup {
         .api
         .bytes(&format!("jobs/{}/bodies/{digest}", job.job_id), &[])
         .await;
-    loaded(&body, |body| {
+    render_loaded(&body, |body| {
         html! {
             @match serde_json::from_slice(body) {
                 Ok(parsed) => (brief(job, &parsed)),
                 Err(_) => (text(&serde_json::from_slice::<String>(body).unwrap_or_else(|_| String::from_utf8_lossy(body).into_owned()))),
             }
-            (download(job, &digest, "result.json"))
+            (download_link(job, &digest, "result.json"))
         }
     })
 }
@@ -76,7 +76,7 @@ fn brief(job: &JobRow, brief: &Brief) -> Markup {
     let source = |number: u32| format!("jobs/{}/citations/{number}#quote", job.job_id);
     html! {
         @if !brief.skipped.is_empty() { details.banner open[brief.skipped.len() < 10] {
-            summary { "Not read: " (counted(brief.skipped.len() as u64, "file")) }
+            summary { "Not read: " (count_with_noun(brief.skipped.len() as u64, "file")) }
             ul { @for file in brief.skipped.iter().take(200) { li { (file.path) ": " (file.reason.description()) } } }
         } }
         @if brief.sections.is_empty() { (empty("The documents do not answer the question.")) } @else {
@@ -100,7 +100,7 @@ pub(super) async fn citation(visit: &Visit, job: &JobRow, number: &str) -> Marku
         .get::<CitedSource>(&format!("jobs/{}/citations/{number}", job.job_id), &[])
         .await;
     html! {
-        (loaded(&source, |CitedSource { document, location, start, text: [before, quote, after] }| html! {
+        (render_loaded(&source, |CitedSource { document, location, start, text: [before, quote, after] }| html! {
             h2 { "[" (number) "] " (document) @if let Some(location) = location { ", " (location) } }
             p.muted { "The quotation starts at byte " (count(*start)) "." }
             pre.whole { "\n" (before) mark #quote { (quote) } (after) }
@@ -122,14 +122,14 @@ pub(super) async fn artifacts(visit: &Visit, job: &JobRow) -> Markup {
         .rows::<TaskRow>(&format!("jobs/{}/tasks", job.job_id))
         .await
         .unwrap_or_default();
-    loaded(&page, |page| {
+    render_loaded(&page, |page| {
         let rows = html! { @for ArtifactRow { version, reviews, at } in &page.rows {
             @let path = format!("jobs/{}/artifacts/{}", job.job_id, version.body);
             @let name = format!("{}, version {}", version.name, version.version);
             tr {
-                td.main { a href=(url(&path, &[("name", &name)])) { (version.name) } " " small.muted { (version.model) } }
+                td.main { a href=(url_with_query(&path, &[("name", &name)])) { (version.name) } " " small.muted { (version.model) } }
                 td.text { @match tasks.iter().find(|task| task.task_id == version.change.as_ref().map_or(version.owner, |change| change.by)) { Some(task) => (task_link(job, task)), None => (short_id(version.owner)) } }
-                td { (version.version) @if let Some(parent) = version.parent { " · " a href=(url(&path, &[("name", &name), ("from", &parent.to_string())])) { "diff" } } }
+                td { (version.version) @if let Some(parent) = version.parent { " · " a href=(url_with_query(&path, &[("name", &name), ("from", &parent.to_string())])) { "diff" } } }
                 td.text { @match reviews.last() {
                     Some(review) if review.accepted() => (badge("accepted")),
                     Some(review) => { (badge("rejected")) " " small.muted { (review.summary()) } },
@@ -158,13 +158,13 @@ pub(super) async fn artifact(visit: &Visit, job: &JobRow, digest: &str) -> Marku
     let body = visit.api.bytes(&path, &[("from", from)]).await;
     html! {
         h2 { (if name.is_empty() { "Artifact" } else { name }) @if !from.is_empty() { ": changes" } }
-        (loaded(&body, |body| match String::from_utf8_lossy(body) {
+        (render_loaded(&body, |body| match String::from_utf8_lossy(body) {
             whole if from.is_empty() => text(&whole),
             diff if diff.is_empty() => empty("The versions are equal."),
             diff => html! { pre.whole.diff { @for line in diff.lines().skip(2) {
                 @match line.as_bytes().first() { Some(b'+') => ins { (line) }, Some(b'-') => del { (line) }, _ => span { (line) } }
             } } },
         }))
-        (download(job, digest, "artifact"))
+        (download_link(job, digest, "artifact"))
     }
 }

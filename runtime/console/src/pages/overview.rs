@@ -6,14 +6,14 @@ use anthill_contracts::job::explanation::JobExplanation;
 use anthill_contracts::job::failures::FailureSummary;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::ports::store::{JobRow, TaskRow};
-use anthill_text::humanize::{self, count, counted};
-use anthill_text::line::shortened;
+use anthill_text::humanize::{self, count, count_with_noun};
+use anthill_text::line::shorten;
 use maud::{Markup, html};
 
 use super::task_tree::{state, task_link};
 use super::{graph, rerun, transcript};
 use crate::visit::Visit;
-use crate::widgets::{cost, empty, is_answerable, loaded, reasons, score, section, stats, table};
+use crate::widgets::{cost, empty, has_inbox_card, reasons, render_loaded, score, section, stats, table};
 
 /// The width of the timeline in SVG units.
 const SCALE: u64 = 1000;
@@ -50,23 +50,23 @@ pub(super) async fn content(visit: &Visit, job: &JobRow) -> Markup {
             ("Tasks succeeded", html! { (count(job.tasks_succeeded)) " of " (count(job.tasks)) }),
             ("Cost", cost(&job.spent)),
             ("Score", score(job.score.as_ref())),
-            ("Elapsed", html! { (humanize::time(job.updated_at.0.saturating_sub(job.submitted_at.0))) }),
+            ("Elapsed", html! { (humanize::duration(job.updated_at.0.saturating_sub(job.submitted_at.0))) }),
         ]))
         @if let Some(failure) = &job.trouble {
             (section("Failures", failures(job.job_id, failure)))
         }
-        (section(title, loaded(&why, |why| html! { div.card {
+        (section(title, render_loaded(&why, |why| html! { div.card {
             (reasons(why))
             @for warning in &job.warnings { p.muted { (warning) } }
-            @if why.reasons.iter().any(|reason| is_answerable(reason.kind)) {
+            @if why.reasons.iter().any(|reason| has_inbox_card(reason.kind)) {
                 a.button.primary href={ "./?job=" (job.job_id) } { "Answer in Needs me" }
             }
             @if job.output.is_some() { " " a.button href={ "jobs/" (job.job_id) "/result" } { "Open the result" } }
         } })))
-        @if job.tasks > 0 { (section("Tasks and steps", loaded(&transcript::overview_tree(visit, job).await, Markup::clone))) }
-        (section("Plan", loaded(&plan, |plan| if plan.nodes.is_empty() { empty("The job has no plan yet.") } else { graph::plan(visit, plan, tree.as_ref().ok()) })))
-        (section("Timeline", loaded(&tree, |tree| timeline(visit, job, tree))))
-        @if !delegates { (section("Supervision tree", loaded(&tree, |tree| supervision(visit, job, tree)))) }
+        @if job.tasks > 0 { (section("Tasks and steps", render_loaded(&transcript::overview_tree(visit, job).await, Markup::clone))) }
+        (section("Plan", render_loaded(&plan, |plan| if plan.nodes.is_empty() { empty("The job has no plan yet.") } else { graph::plan(visit, plan, tree.as_ref().ok()) })))
+        (section("Timeline", render_loaded(&tree, |tree| timeline(visit, job, tree))))
+        @if !delegates { (section("Supervision tree", render_loaded(&tree, |tree| supervision(visit, job, tree)))) }
         (rerun::forms(visit, job, None).await)
     }
 }
@@ -79,10 +79,10 @@ fn failures(job_id: JobId, trouble: &FailureSummary) -> Markup {
             p { a href=(task_page(task.task_id)) { (task.node) @if let Some(item) = &task.item { " · " (item) } } ": " (task.message) }
         }
         @if trouble.failed_tasks > trouble.tasks.len() as u64 {
-            p { a href={ "jobs/" (job_id) "?only=failed#timeline" } { (counted(trouble.failed_tasks, "task")) " failed in all" } }
+            p { a href={ "jobs/" (job_id) "?only=failed#timeline" } { (count_with_noun(trouble.failed_tasks, "task")) " failed in all" } }
         }
         @for tool in &trouble.tools {
-            p { a href=(task_page(tool.task_id)) { (counted(tool.failed_calls, "call")) " of " (tool.tool) } @if tool.failed_calls > 1 { ", the first" } ": " (tool.message) }
+            p { a href=(task_page(tool.task_id)) { (count_with_noun(tool.failed_calls, "call")) " of " (tool.tool) } @if tool.failed_calls > 1 { ", the first" } ": " (tool.message) }
         }
     } }
 }
@@ -97,17 +97,17 @@ fn timeline(visit: &Visit, job: &JobRow, tree: &JobTaskTree) -> Markup {
     let rows = html! { @for task in tasks {
         @let times = task.started_at.map(|start| (start.0.saturating_sub(job.submitted_at.0), task.ended_at.unwrap_or(job.updated_at).0.saturating_sub(start.0)));
         tr id=(task.task_id) {
-            td.main { (task_link(job, task)) @if let Some(detail) = &task.detail { div.muted { (shortened(detail, 200)) } } }
+            td.main { (task_link(job, task)) @if let Some(detail) = &task.detail { div.muted { (shorten(detail, 200)) } } }
             td {
                 (state(task))
                 @if task.attempt > 1 { " " small.muted { "attempt " (task.attempt) } } @if task.reused.is_some() { " " small.muted { "reused" } }
             }
             td.bar { @if let Some((start, length)) = times {
-                svg viewBox={ "0 0 " (SCALE) " 10" } preserveAspectRatio="none" role="img" aria-label={ "Started after " (humanize::time(start)) } {
+                svg viewBox={ "0 0 " (SCALE) " 10" } preserveAspectRatio="none" role="img" aria-label={ "Started after " (humanize::duration(start)) } {
                     rect class=(task.status) x=((start * SCALE / span).min(SCALE - 8)) width=((length * SCALE / span).max(8)) height="10" {}
                 }
             } }
-            td.number { @if let Some((_, length)) = times { (humanize::time(length)) } }
+            td.number { @if let Some((_, length)) = times { (humanize::duration(length)) } }
             td.number { (cost(&task.spent)) }
         }
     } };
@@ -129,7 +129,7 @@ fn timeline(visit: &Visit, job: &JobRow, tree: &JobTaskTree) -> Markup {
 
 fn supervision(visit: &Visit, job: &JobRow, tree: &JobTaskTree) -> Markup {
     let restarts =
-        |number: u64| html! { @if number > 0 { span.badge.warn { (counted(number, "restart")) } } };
+        |number: u64| html! { @if number > 0 { span.badge.warn { (count_with_noun(number, "restart")) } } };
     html! { div.card { ul.tree { li {
         "Tenant " (job.tenant)
         ul { li {
@@ -137,7 +137,7 @@ fn supervision(visit: &Visit, job: &JobRow, tree: &JobTaskTree) -> Markup {
             ul { li {
                 "Lead " small.muted { "epoch " (job.epoch) @if job.epoch > 1 { ": each resume, restart or takeover starts a new one" } }
                 ul { @for totals in &tree.nodes { li {
-                    strong { (totals.node) } " " small.muted { (counted(totals.tasks, "task")) ", " (count(totals.running)) " running" } " "
+                    strong { (totals.node) } " " small.muted { (count_with_noun(totals.tasks, "task")) ", " (count(totals.running)) " running" } " "
                     @if totals.restarts > 0 { a href={ (visit.link_with_query(&visit.path, &[("node", &totals.node), ("only", "restarted"), ("from", "")])) "#timeline" } { (restarts(totals.restarts)) } }
                 } } }
             } }

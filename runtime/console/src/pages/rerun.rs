@@ -56,13 +56,13 @@ pub(super) async fn forms(visit: &Visit, job: &JobRow, task: Option<&TaskRow>) -
                 }
                 button.primary { "Start the fork" }
             })) } }
-            @if RecordedJob::has_outcome(job) && job.conversation.is_none() { (eval(visit, job).await) }
+            @if RecordedJob::has_outcome(job) && job.conversation.is_none() { (eval_download(visit, job).await) }
         } } },
     )
 }
 
 /// Renders a download link for the eval file, or, if the job has documents, the command that also copies them.
-async fn eval(visit: &Visit, job: &JobRow) -> Markup {
+async fn eval_download(visit: &Visit, job: &JobRow) -> Markup {
     let id = job.job_id;
     let first = visit
         .api

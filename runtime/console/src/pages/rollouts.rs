@@ -8,9 +8,9 @@ use anthill_contracts::ports::rollouts::{
 use maud::{Markup, html};
 
 use crate::layout::PageContent;
-use crate::site::url;
+use crate::site::url_with_query;
 use crate::visit::Visit;
-use crate::widgets::{badge, empty, job_link, loaded, problem, sentence, table, time};
+use crate::widgets::{badge, empty, job_link, problem, render_loaded, sentence, table, time};
 
 /// Maximum number of differing pairs that are listed.
 const PAIRS_MAX: usize = 20;
@@ -38,7 +38,7 @@ async fn card(visit: &Visit, rollout: &Rollout) -> Markup {
         CallerRole::Developer
     });
     let is_in_shadow = matches!(rollout.stages.get(rollout.stage), Some(RolloutStage::Shadow(_)));
-    let action = |verb: &str| url(&format!("{path}/{verb}"), &[("tenant", tenant)]);
+    let action = |verb: &str| url_with_query(&format!("{path}/{verb}"), &[("tenant", tenant)]);
     html! {
         section.card id={ "rollout-" (tenant) "-" (rollout.bundle) } {
             h2 { (rollout.stable) " → " (rollout.candidate) " " (badge(rollout.state.as_str())) }
@@ -54,7 +54,7 @@ async fn card(visit: &Visit, rollout: &Rollout) -> Markup {
                     @for evidence in &rollout.evidence { " · " (evidence.trigger.words()) " " (format!("{:.1}", evidence.value)) }
                 }
             } @else if may_steer {
-                (loaded(&visit.api.for_tenant(tenant).get(&format!("{path}/shadow"), &[]).await, |report| shadows(rollout, report)))
+                (render_loaded(&visit.api.for_tenant(tenant).get(&format!("{path}/shadow"), &[]).await, |report| shadows(rollout, report)))
             }
             @if may_steer && rollout.is_active() {
                 div.answers {

@@ -2,7 +2,7 @@
 
 use anthill_contracts::job::rows::BatchResults;
 use anthill_contracts::ports::store::JobRow;
-use anthill_text::line::shortened;
+use anthill_text::line::shorten;
 use maud::{Markup, html};
 
 use crate::visit::Visit;
@@ -31,7 +31,7 @@ pub(super) async fn content(visit: &Visit, job: &JobRow) -> Option<Markup> {
     let has_more = batch.rows.len() > ROWS_MAX || batch.next.is_some();
     let rows = html! { @for row in batch.rows.into_iter().take(ROWS_MAX) { tr {
         td { @if let Some((job_id, task_id)) = row.task { a href={ "jobs/" (job_id) "/tasks/" (task_id) } { (row.label) } } }
-        @for cell in batch.layout.cells(row) { td.text[cell.text().len() > LINE_BYTES_MAX] { (shortened(cell.text(), CELL_CHARS_MAX)) } }
+        @for cell in batch.layout.cells(row) { td.text[cell.text().len() > LINE_BYTES_MAX] { (shorten(cell.text(), CELL_CHARS_MAX)) } }
     } } };
     Some(html! {
         p {

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use anthill_contracts::job::budget::Usd;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::inspection::{BundleSpending, SpendingReport};
-use anthill_text::humanize::{count, counted};
+use anthill_text::humanize::{count, count_with_noun};
 use maud::{Markup, html};
 
 use crate::layout::PageContent;
 use crate::visit::Visit;
-use crate::widgets::{empty, loaded, section, select, stats, table, tenant_field};
+use crate::widgets::{empty, render_loaded, section, select, stats, table, tenant_field};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -50,7 +50,7 @@ impl CostSum {
     }
 
     fn summary(self) -> String {
-        format!("{}, {}", self.usd(), counted(self.tokens, "token"))
+        format!("{}, {}", self.usd(), count_with_noun(self.tokens, "token"))
     }
 }
 
@@ -68,13 +68,13 @@ pub(super) async fn page(visit: &Visit) -> PageContent {
             (tenant_field(visit, "all").await)
             button { "Show" }
         }
-        (loaded(&spending, |spending| charts(visit, spending, days)))
+        (render_loaded(&spending, |spending| charts(visit, spending, days)))
         p.muted {
             "Days are in UTC. Removed jobs, calls in flight and the embeddings of lessons count only in the "
             a href="fleet#tenants" { "tenants' totals" } "."
         }
     };
-    PageContent::fixed("Spending", content)
+    PageContent::non_live("Spending", content)
 }
 
 fn charts(visit: &Visit, spending: &SpendingReport, days: u64) -> Markup {
@@ -92,14 +92,14 @@ fn charts(visit: &Visit, spending: &SpendingReport, days: u64) -> Markup {
         } } }
         @if rows.is_empty() { (empty("No job has called a model in this period.")) } @else {
             (stats(&[("Cost", html! { (total.usd()) }), ("Tokens", html! { (count(total.tokens)) })]))
-            (section("By day", columns(&sums(&rows, |row| date(row.spent.day)), spending.since, days)))
-            (section("By model", bars(visit, "Model", sums(&rows, |row| row.spent.model.clone()), total, "Lost responses and tools")))
-            (section("By bundle", bars(visit, "Bundle", sums(&rows, |row| row.bundle.clone()), total, "None")))
+            (section("By day", daily_chart(&sum_by_name(&rows, |row| date(row.spent.day)), spending.since, days)))
+            (section("By model", bar_chart(visit, "Model", sum_by_name(&rows, |row| row.spent.model.clone()), total, "Lost responses and tools")))
+            (section("By bundle", bar_chart(visit, "Bundle", sum_by_name(&rows, |row| row.bundle.clone()), total, "None")))
         }
     }
 }
 
-fn sums(rows: &[&BundleSpending], name: fn(&BundleSpending) -> String) -> BTreeMap<String, CostSum> {
+fn sum_by_name(rows: &[&BundleSpending], name: fn(&BundleSpending) -> String) -> BTreeMap<String, CostSum> {
     let mut sums = BTreeMap::<_, CostSum>::new();
     for row in rows {
         let sum = sums.entry(name(row)).or_default();
@@ -112,7 +112,7 @@ fn date(day: Timestamp) -> String {
     day.to_string().chars().take(10).collect()
 }
 
-fn columns(sums: &BTreeMap<String, CostSum>, since: Timestamp, days: u64) -> Markup {
+fn daily_chart(sums: &BTreeMap<String, CostSum>, since: Timestamp, days: u64) -> Markup {
     let most = sums.values().copied().max().unwrap_or_default();
     let date_at = |index: u64| date(Timestamp(since.0 + index * DAY_MS));
     let stats = html! { @for (day, sum) in sums.iter().rev() { tr { td { (day) } td.number { (sum.usd()) } td.number { (count(sum.tokens)) } } } };
@@ -132,7 +132,7 @@ fn columns(sums: &BTreeMap<String, CostSum>, since: Timestamp, days: u64) -> Mar
 }
 
 /// Renders the sums in descending order. Each name links to the page with that filter.
-fn bars(
+fn bar_chart(
     visit: &Visit,
     heading: &str,
     sums: BTreeMap<String, CostSum>,

@@ -6,7 +6,7 @@ use anthill_contracts::ports::operations::WorkScope;
 use maud::{Markup, html};
 
 use crate::layout::PageContent;
-use crate::site::invalid;
+use crate::site::invalid_request;
 use crate::visit::Visit;
 use crate::widgets::{select, tenant_field};
 
@@ -33,7 +33,7 @@ pub(super) async fn forms(visit: &Visit) -> Markup {
 
 /// Renders the confirmation of an action; `None` if there is no such action.
 pub(super) fn confirm(visit: &Visit, action: &str) -> Result<Option<PageContent>, UserError> {
-    let mut scope: WorkScope = visit.query.get("scope").parse().map_err(invalid)?;
+    let mut scope: WorkScope = visit.query.get("scope").parse().map_err(invalid_request)?;
     let level = visit.query.get("level");
     let mut tenant = visit
         .me
@@ -53,12 +53,12 @@ pub(super) fn confirm(visit: &Visit, action: &str) -> Result<Option<PageContent>
             match std::mem::replace(&mut scope, WorkScope::Draft) {
                 WorkScope::All | WorkScope::Draft => {}
                 WorkScope::Tenant(named) => tenant = named.to_string(),
-                _ => return Err(invalid("draft mode covers whole tenants: use the scope `all` or `tenant:NAME`")),
+                _ => return Err(invalid_request("draft mode covers whole tenants: use the scope `all` or `tenant:NAME`")),
             }
             ("Switch to", "New jobs record their writes without executing them. Jobs that have started wait before their next write, until the hold is lifted.".to_owned())
         }
         "degrade" => {
-            let level = level.parse::<u8>().ok().and_then(|level| DegradationLevel::try_from(level).ok()).ok_or_else(|| invalid("invalid level: expected 0 to 4"))?;
+            let level = level.parse::<u8>().ok().and_then(|level| DegradationLevel::try_from(level).ok()).ok_or_else(|| invalid_request("invalid level: expected 0 to 4"))?;
             let meanings: Vec<_> = DegradationLevel::ALL[usize::from(level != DegradationLevel::Usual)..=usize::from(u8::from(level))].iter().map(|level| level.description()).collect();
             (if level == DegradationLevel::Usual { "End the degradation of" } else { "Degrade" }, format!("Level {}: tasks that start from now on get {}.", u8::from(level), meanings.join(", ")))
         }
@@ -71,7 +71,7 @@ pub(super) fn confirm(visit: &Visit, action: &str) -> Result<Option<PageContent>
     let content = html! { div.card.column {
         h1 { (verb) " " code { (scope) } @if tenant.is_empty() { " for all tenants?" } @else { " for tenant " (tenant) "?" } }
         p { (consequence) }
-        (visit.form(&crate::site::url(&visit.path, &[("tenant", &tenant)]), html! {
+        (visit.form(&crate::site::url_with_query(&visit.path, &[("tenant", &tenant)]), html! {
             input type="hidden" name="scope" value=(scope);
             input type="hidden" name="level" value=(level);
             input type="hidden" name="then" value=(back);
@@ -79,5 +79,5 @@ pub(super) fn confirm(visit: &Visit, action: &str) -> Result<Option<PageContent>
             div.answers { button class=(if action == "kill" { "danger" } else { "primary" }) { "Confirm" } a.button href=(back) { "Back" } }
         }))
     } };
-    Ok(Some(PageContent::fixed("Confirm", content)))
+    Ok(Some(PageContent::non_live("Confirm", content)))
 }

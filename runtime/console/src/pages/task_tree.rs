@@ -1,15 +1,15 @@
 //! The delegation tree of a job's tasks, in which one task can be expanded to show its steps.
 
-use anthill_api::team::{TeamMember, steps_of};
+use anthill_api::team::{TeamMember, step_location};
 use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::job::budget::Usd;
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::store::{JobRow, TaskRow};
-use anthill_text::humanize::{self, counted};
-use anthill_text::line::shortened;
+use anthill_text::humanize::{self, count_with_noun};
+use anthill_text::line::shorten;
 use maud::{Markup, html};
 
-use crate::site::url;
+use crate::site::url_with_query;
 use crate::widgets::badge;
 
 /// Maximum number of consecutive tasks listed for one plan node. Tasks with a failure are listed up to twice
@@ -26,21 +26,21 @@ pub(super) struct TaskTree<'a> {
 impl TaskTree<'_> {
     pub(super) fn render(&self, team: &[TeamMember]) -> Markup {
         html! { nav.card aria-label="Tasks and steps" {
-            ul.tree { (self.level(team)) }
+            ul.tree { (self.render_level(team)) }
             @if self.job.tasks > team.len() as u64 { p.muted { "The " a href={ "jobs/" (self.job.job_id) "#timeline" } { "timeline" } " and the child jobs have further tasks." } }
         } }
     }
 
     /// Renders the members at one depth, each followed by its descendants.
-    fn level(&self, team: &[TeamMember]) -> Markup {
+    fn render_level(&self, team: &[TeamMember]) -> Markup {
         let depth = team.first().map_or(0, |first| first.depth);
         let branches: Vec<_> = team.chunk_by(|_, next| next.depth > depth).collect();
         html! { @for items in branches.chunk_by(|one, next| one[0].task.node == next[0].task.node) {
             @let listed = self.visible_branches(items);
-            @for branch in &listed { li { (self.branch(&branch[0], &branch[1..])) } }
+            @for branch in &listed { li { (self.render_branch(&branch[0], &branch[1..])) } }
             @if listed.len() < items.len() { li {
                 @let first = &items[0][0];
-                a href={ (url(&format!("jobs/{}", first.job_id), &[("node", &first.task.node)])) "#timeline" } { "More of " (first.task.node) "…" }
+                a href={ (url_with_query(&format!("jobs/{}", first.job_id), &[("node", &first.task.node)])) "#timeline" } { "More of " (first.task.node) "…" }
             } }
         } }
     }
@@ -57,21 +57,21 @@ impl TaskTree<'_> {
         listed
     }
 
-    fn branch(&self, member: &TeamMember, below: &[TeamMember]) -> Markup {
+    fn render_branch(&self, member: &TeamMember, below: &[TeamMember]) -> Markup {
         let task = &member.task;
         let steps = self.steps(task);
         html! {
-            span aria-current=[steps.map(|_| "true")] { (link_in(member.job_id, task)) } " " (state(task))
-            @if task.attempt > 1 { " " span.badge.warn { (counted(u64::from(task.attempt - 1), "restart")) } }
+            span aria-current=[steps.map(|_| "true")] { (task_link_in_job(member.job_id, task)) } " " (state(task))
+            @if task.attempt > 1 { " " span.badge.warn { (count_with_noun(u64::from(task.attempt - 1), "restart")) } }
             small.muted {
                 @if let Some(role) = task.role.as_ref().filter(|role| **role != task.node) { (role) " · " }
-                @if let Some((start, end)) = task.started_at.zip(task.ended_at) { (humanize::time(end.0.saturating_sub(start.0))) " · " }
-                (Usd(task.spent.usd_micro)) " · " (counted(task.spent.tokens_in + task.spent.tokens_out, "token"))
+                @if let Some((start, end)) = task.started_at.zip(task.ended_at) { (humanize::duration(end.0.saturating_sub(start.0))) " · " }
+                (Usd(task.spent.usd_micro)) " · " (count_with_noun(task.spent.tokens_in + task.spent.tokens_out, "token"))
                 @if let Some(child) = &task.child { " · " a href={ "jobs/" (child.job_id) } { "child job" } }
                 @if let Some(node) = member.runs_on.as_ref().filter(|node| !node.is_empty()) { " on " (node) }
             }
-            @if let Some(failure) = self.failure(task) { small.bad { (shortened(failure, 120)) } }
-            @if steps.is_some() || !below.is_empty() { ul { @if let Some(steps) = steps { (steps) } (self.level(below)) } }
+            @if let Some(failure) = self.failure(task) { small.bad { (shorten(failure, 120)) } }
+            @if steps.is_some() || !below.is_empty() { ul { @if let Some(steps) = steps { (steps) } (self.render_level(below)) } }
         }
     }
 
@@ -93,12 +93,12 @@ impl TaskTree<'_> {
 }
 
 pub(super) fn task_link(job: &JobRow, task: &TaskRow) -> Markup {
-    link_in(job.job_id, task)
+    task_link_in_job(job.job_id, task)
 }
 
-fn link_in(job_id: JobId, task: &TaskRow) -> Markup {
-    let (job_id, task_id) = steps_of(job_id, task);
-    html! { a href={ "jobs/" (job_id) "/tasks/" (task_id) } { (task.node) @if let Some(label) = &task.label { " · " (shortened(label, 60)) } } }
+fn task_link_in_job(job_id: JobId, task: &TaskRow) -> Markup {
+    let (job_id, task_id) = step_location(job_id, task);
+    html! { a href={ "jobs/" (job_id) "/tasks/" (task_id) } { (task.node) @if let Some(label) = &task.label { " · " (shorten(label, 60)) } } }
 }
 
 /// Renders a task's state. A task that has started and is pending again is shown as waiting.
@@ -106,6 +106,6 @@ pub(super) fn state(task: &TaskRow) -> Markup {
     badge(if task.status == TaskStatus::Pending && task.attempt > 0 {
         "waiting"
     } else {
-        task.state()
+        task.status_label()
     })
 }

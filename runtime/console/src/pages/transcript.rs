@@ -8,14 +8,14 @@ use anthill_contracts::job::budget::Usd;
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::knowledge::report::SignalRow;
 use anthill_contracts::ports::store::JobRow;
-use anthill_text::humanize::{self, counted};
+use anthill_text::humanize::{self, count_with_noun};
 use maud::{Markup, html};
 
 use super::knowledge::signal_text;
 use super::task_tree::{TaskTree, task_link};
 use super::{rerun, verdict};
 use crate::markdown;
-use crate::site::url;
+use crate::site::url_with_query;
 use crate::visit::Visit;
 use crate::widgets::{badge, cost, empty, job_link, section, short_id, stats, text, time};
 
@@ -25,13 +25,13 @@ const OPENED_JOB_SIZE_MAX: u64 = 1000;
 
 /// Renders the page of a task.
 pub(super) async fn content(visit: &Visit, job: &JobRow, task_id: &str) -> Result<Markup, UserError> {
-    let transcript = read(visit, job, task_id, visit.query.get("from")).await?;
+    let transcript = fetch_transcript(visit, job, task_id, visit.query.get("from")).await?;
     let task = &transcript.task;
-    let team = team(visit, job).await?;
+    let team = fetch_team(visit, job).await?;
     Ok(html! {
         h2 { "Task " (task.node) @if let Some(label) = &task.label { " · " (label) } }
         (stats(&[
-            ("State", badge(task.state())),
+            ("State", badge(task.status_label())),
             ("Role", html! { (task.role.as_deref().unwrap_or("none")) }),
             ("Cost", cost(&task.spent)),
             ("Score", html! { @match &task.score { Some(score) => { ((score.score_milli + 5) / 10) " %" }, None => span.muted { "not scored" } } }),
@@ -46,7 +46,7 @@ pub(super) async fn content(visit: &Visit, job: &JobRow, task_id: &str) -> Resul
 /// Renders the tree for a job's overview. It expands the first task with a failure, or else the first with a
 /// step.
 pub(super) async fn overview_tree(visit: &Visit, job: &JobRow) -> Result<Markup, UserError> {
-    let team = team(visit, job).await?;
+    let team = fetch_team(visit, job).await?;
     let failed = job.trouble.iter().flat_map(|failure| {
         failure
             .tasks
@@ -67,19 +67,24 @@ pub(super) async fn overview_tree(visit: &Visit, job: &JobRow) -> Result<Markup,
     let Some(task) = opened else {
         return Ok(TaskTree { job, open: None }.render(&team));
     };
-    let transcript = read(visit, job, &task.task_id.to_string(), "").await?;
+    let transcript = fetch_transcript(visit, job, &task.task_id.to_string(), "").await?;
     Ok(html! { div.steps {
         (tree(visit, job, team, &transcript))
         div { h3 { "Task " (task_link(job, &transcript.task)) } (messages(visit, job, &transcript).await) }
     } })
 }
 
-async fn read(visit: &Visit, job: &JobRow, task_id: &str, from: &str) -> Result<Transcript, UserError> {
+async fn fetch_transcript(
+    visit: &Visit,
+    job: &JobRow,
+    task_id: &str,
+    from: &str,
+) -> Result<Transcript, UserError> {
     let path = format!("jobs/{}/tasks/{task_id}/transcript", job.job_id);
     visit.api.get(&path, &[("from", from)]).await
 }
 
-async fn team(visit: &Visit, job: &JobRow) -> Result<Vec<TeamMember>, UserError> {
+async fn fetch_team(visit: &Visit, job: &JobRow) -> Result<Vec<TeamMember>, UserError> {
     visit.api.get(&format!("jobs/{}/team", job.job_id), &[]).await
 }
 
@@ -126,7 +131,7 @@ async fn messages(visit: &Visit, job: &JobRow, transcript: &Transcript) -> Marku
         (section("Lessons shown", html! {
             @if shown.is_empty() { p.muted { @if transcript.control { "None: the task was in the control group." } @else { "None." } } }
             @else { ul.card { @for (signal, row) in &shown { li {
-                a href=(url(&format!("knowledge/{signal}"), &[("tenant", &api.tenant)])) { @match row { Some(row) => (signal_text(&row.body)), None => (short_id(signal)) } }
+                a href=(url_with_query(&format!("knowledge/{signal}"), &[("tenant", &api.tenant)])) { @match row { Some(row) => (signal_text(&row.body)), None => (short_id(signal)) } }
             } } } }
         }))
         (section("Transcript", html! {
@@ -136,7 +141,7 @@ async fn messages(visit: &Visit, job: &JobRow, transcript: &Transcript) -> Marku
             @for entry in steps { article.card id=(entry.step.step_id) {
                 h3 { "Step " (entry.step.seq) ": " (entry.title) @if has_failed(entry) { " " (badge("failed")) } }
                 p.muted { (time(entry.step.at)) " · " (usage(entry)) }
-                @for each in &entry.parts { (part(each, !raw.is_empty())) }
+                @for each in &entry.parts { (render_part(each, !raw.is_empty())) }
             } }
             @if let Some(reuse) = &task.reused { p { "The work was reused from " (job_link(reuse.job_id)) "." } }
             @else if steps.is_empty() { (empty("The task has recorded no model call or tool call.")) }
@@ -148,7 +153,7 @@ async fn messages(visit: &Visit, job: &JobRow, transcript: &Transcript) -> Marku
 }
 
 /// Renders a message part. Only roles and models write Markdown, so text from users and tools is shown verbatim.
-fn part(part: &TranscriptPart, is_raw: bool) -> Markup {
+fn render_part(part: &TranscriptPart, is_raw: bool) -> Markup {
     let is_context = part.name == "system" || part.name == "assistant";
     let is_rendered = !is_raw && (is_context || part.name.starts_with("response"));
     html! { details.part open[!is_context] {
@@ -163,12 +168,12 @@ fn has_failed(entry: &TranscriptStep) -> bool {
 }
 
 fn usage(entry: &TranscriptStep) -> String {
-    let mut parts = Vec::from_iter(entry.duration_ms.map(humanize::time));
+    let mut parts = Vec::from_iter(entry.duration_ms.map(humanize::duration));
     if matches!(entry.step.kind, StepKind::Model { .. }) {
         let cost = &entry.step.cost;
         parts.extend([
             Usd(cost.usd_micro).to_string(),
-            counted(cost.tokens_in + cost.tokens_out, "token"),
+            count_with_noun(cost.tokens_in + cost.tokens_out, "token"),
         ]);
     }
     parts.join(" · ")

@@ -169,7 +169,7 @@ pub struct Violation {
 ///
 /// # Panics
 /// Panics if the value cannot be represented as JSON, such as a map with non-string keys.
-pub fn body_of<T: Serialize>(value: &T) -> Vec<u8> {
+pub fn encode_body<T: Serialize>(value: &T) -> Vec<u8> {
     let mut body =
         serde_json::to_vec_pretty(value).expect("artifact bodies hold no map with keys that are no strings");
     body.push(b'\n');
@@ -178,7 +178,7 @@ pub fn body_of<T: Serialize>(value: &T) -> Vec<u8> {
 
 // Former names, for backward compatibility.
 #[doc(hidden)]
-pub use self::{ContentTrust as Trust, ProposedChange as Change};
+pub use self::{ContentTrust as Trust, ProposedChange as Change, encode_body as body_of};
 
 #[cfg(test)]
 mod tests;

@@ -53,13 +53,13 @@ impl Blocker {
 
     /// The phrase that marks a [`Self::Other`] message as a conflict with another job that writes the rows of
     /// the same table. In the message, it follows that job's id.
-    pub const RIVAL_TABLE: &str = "shares this job's writes for the same table";
+    pub const TABLE_CONFLICT: &str = "shares this job's writes for the same table";
 
     /// Returns the id of the conflicting job, if this job is blocked by another job that writes the rows of
     /// the same table.
     pub fn conflicting_table_job(&self) -> Option<JobId> {
         let Self::Other(words) = self else { return None };
-        words.split_once(Self::RIVAL_TABLE)?.0.trim().parse().ok()
+        words.split_once(Self::TABLE_CONFLICT)?.0.trim().parse().ok()
     }
 
     /// Whether the blocker persists until a person changes something for this job. Returns `false` for holds, which are

@@ -156,7 +156,7 @@ impl Bundle {
             output: output.to_owned(),
             ..RoleSpec::default()
         };
-        self.roles.insert(role_of_tool(name), Arc::new(role));
+        self.roles.insert(tool_role_name(name), Arc::new(role));
         self.tools.insert(name.to_owned(), Arc::new(tool));
     }
 
@@ -342,13 +342,13 @@ pub struct RoleSpec {
 }
 
 /// Returns the name of the contract that a role's `fields` define.
-pub fn contract_of_fields(role: &str) -> String {
+pub fn fields_contract_name(role: &str) -> String {
     format!("{role:.56}-fields")
 }
 
 /// Returns the name of the role through which `tool` nodes call a bundle's tool. It cannot collide with a role defined
 /// in a file.
-pub fn role_of_tool(tool: &str) -> String {
+pub fn tool_role_name(tool: &str) -> String {
     format!("tool:{tool}")
 }
 
@@ -476,6 +476,7 @@ pub enum CheckSpec {
 #[doc(hidden)]
 pub use self::{
     DEPTH_DEFAULT as DEPTH_USUAL, DefaultPlan as UsualPlan, PriorLesson as Prior, RoleRunner as Run,
+    fields_contract_name as contract_of_fields, tool_role_name as role_of_tool,
 };
 
 #[doc(hidden)]

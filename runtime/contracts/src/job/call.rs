@@ -41,7 +41,7 @@ pub fn normalized_digest(arguments: &Value) -> Digest {
 
 /// Returns the deduplication key of a write that must happen only once per value of the arguments in `names`. `7` and
 /// `"7"` count as the same value.
-pub fn once_digest(tool: &str, names: &[String], arguments: &Value) -> Digest {
+pub fn deduplication_key(tool: &str, names: &[String], arguments: &Value) -> Digest {
     let values = names.iter().map(|name| match normalized(&arguments[name]) {
         Value::String(text) => text,
         other => canonical_json(&other),
@@ -71,7 +71,7 @@ fn normalized(value: &Value) -> Value {
 }
 
 /// Returns an error message if `arguments` is nested deeper than [`ARGUMENTS_DEPTH_MAX`].
-pub fn excessive_nesting(arguments: &Value) -> Option<String> {
+pub fn nesting_error(arguments: &Value) -> Option<String> {
     fn depth(value: &Value) -> usize {
         let inner = match value {
             Value::Array(items) => items.iter().map(depth).max(),
@@ -311,4 +311,7 @@ pub struct CallCounts {
 
 // Former names, for backward compatibility.
 #[doc(hidden)]
-pub use self::{ApprovalVerdict as Verdict, EffectFinding as Finding, PolicyDecision as Decision};
+pub use self::{
+    ApprovalVerdict as Verdict, EffectFinding as Finding, PolicyDecision as Decision,
+    deduplication_key as once_digest, nesting_error as excessive_nesting,
+};

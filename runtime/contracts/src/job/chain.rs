@@ -27,7 +27,7 @@ pub struct ChainLink<'a> {
 
 /// Splits `texts` into links, first to last. Also returns the remaining texts, which are too short to fill another
 /// link.
-pub fn links_of<'a>(
+pub fn split_into_links<'a>(
     tenant: &TenantId,
     mut texts: &'a [String],
 ) -> serde_json::Result<(Vec<Blob>, &'a [String])> {
@@ -64,4 +64,4 @@ pub fn predecessor(link: &Blob) -> Option<Digest> {
 
 // Former names, for backward compatibility.
 #[doc(hidden)]
-pub use self::ChainLink as Link;
+pub use self::{ChainLink as Link, split_into_links as links_of};

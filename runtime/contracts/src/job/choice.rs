@@ -94,7 +94,7 @@ impl SubmissionChoice {
     /// not measured.
     pub fn receipt(&self, job_id: JobId, spec: &JobSpec, position: usize) -> Option<Receipt> {
         let exposure = Exposure {
-            signal: signal_of(&self.taken),
+            signal: option_signal_id(&self.taken),
             propensity_milli: 1000,
             kept: true,
             chosen: SelectionReason::Drawn,
@@ -126,16 +126,19 @@ impl SubmissionChoice {
 }
 
 /// Returns the signal id under which an option's outcomes are measured.
-pub fn signal_of(option: &str) -> SignalId {
+pub fn option_signal_id(option: &str) -> SignalId {
     SignalId::of_parts(&[SCHEMA.as_bytes(), option.as_bytes()])
 }
 
 /// Returns the signal id of the chosen option, if `receipt` belongs to a choice.
-pub fn option_of(receipt: &Receipt) -> Option<SignalId> {
+pub fn chosen_signal_id(receipt: &Receipt) -> Option<SignalId> {
     let exposure = receipt.exposures.first()?;
     matches!(&exposure.body, SignalBody::Action { schema, .. } if schema == SCHEMA).then_some(exposure.signal)
 }
 
 // Former names, for backward compatibility.
 #[doc(hidden)]
-pub use self::{ChoiceSubject as Subject, SubmissionChoice as Choice};
+pub use self::{
+    ChoiceSubject as Subject, SubmissionChoice as Choice, chosen_signal_id as option_of,
+    option_signal_id as signal_of,
+};

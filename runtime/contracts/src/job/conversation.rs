@@ -85,7 +85,7 @@ pub struct ChatMessage {
 
 /// Formats text that accompanied tool calls as a preface to the reply: trimmed and, unless empty, followed by a blank
 /// line.
-pub fn as_preface(text: &str) -> String {
+pub fn format_preface(text: &str) -> String {
     match text.trim() {
         "" => String::new(),
         text => format!("{text}\n\n"),
@@ -164,4 +164,4 @@ pub struct SendMessage {
 
 // Former names, for backward compatibility.
 #[doc(hidden)]
-pub use self::SteeringMessage as Steering;
+pub use self::{SteeringMessage as Steering, format_preface as as_preface};

@@ -560,12 +560,12 @@ pub struct Reuse {
 impl PromptVersion {
     /// Returns the event that records this version. The first version has no event, so that older nodes can run its
     /// jobs.
-    pub fn event(self) -> Option<JobEvent> {
+    pub fn to_event(self) -> Option<JobEvent> {
         (self != Self::V1).then_some(JobEvent::PromptsSelected { version: self })
     }
 
     /// Returns the version recorded in the events of a job's first frame, or the first version if they record none.
-    pub fn in_events(events: &[JobEvent]) -> Self {
+    pub fn from_events(events: &[JobEvent]) -> Self {
         let recorded = events.iter().find_map(|event| match event {
             JobEvent::PromptsSelected { version } => Some(*version),
             _ => None,

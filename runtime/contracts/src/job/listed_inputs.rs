@@ -28,9 +28,9 @@ pub fn read(sources: &dyn InputSources, slice: &DocumentSlice) -> Result<Vec<Pas
         });
     }
     sources.read(slice).map_err(|error| match error {
-        SourceError::Changed { .. } => changed_input(error),
-        error if is_change(&error) => {
-            changed_input(format!("`{path}` has changed since it was listed: {error}"))
+        SourceError::Changed { .. } => changed_input_failure(error),
+        error if indicates_change(&error) => {
+            changed_input_failure(format!("`{path}` has changed since it was listed: {error}"))
         }
         error => AgentFailure::from(&error),
     })
@@ -50,7 +50,7 @@ pub fn ensure_unchanged(
     if is_unchanged(sources, &nothing_of_it)? {
         return Ok(());
     }
-    Err(changed_input(format!(
+    Err(changed_input_failure(format!(
         "`{}` has changed since the job listed it",
         slice.path
     )))
@@ -87,7 +87,7 @@ pub fn changed_paths(
 }
 
 /// Returns the failure for a task that depends on a changed document.
-pub fn changed_input(detail: impl fmt::Display) -> AgentFailure {
+pub fn changed_input_failure(detail: impl fmt::Display) -> AgentFailure {
     AgentFailure {
         reason: ReasonCode::InputChanged,
         detail: format!("{}: {detail}", codes::INPUT_CHANGED.id),
@@ -100,14 +100,14 @@ pub fn changed_input(detail: impl fmt::Display) -> AgentFailure {
 fn is_unchanged(sources: &dyn InputSources, slice: &DocumentSlice) -> Result<bool, AgentFailure> {
     match sources.read(slice) {
         Ok(_) => Ok(true),
-        Err(error) if is_change(&error) => Ok(false),
+        Err(error) if indicates_change(&error) => Ok(false),
         Err(error) => Err(AgentFailure::from(&error)),
     }
 }
 
 /// Whether `error` means that a listed document has changed: it was modified, removed, made unreadable or replaced by
 /// something else.
-const fn is_change(error: &SourceError) -> bool {
+const fn indicates_change(error: &SourceError) -> bool {
     matches!(
         error,
         SourceError::Changed { .. }

@@ -20,7 +20,7 @@ use crate::ports::model::{
 use crate::ports::tool::ToolCall;
 
 /// The version of this protocol.
-pub const PROTOCOL: u32 = 1;
+pub const PROTOCOL_VERSION: u32 = 1;
 
 /// The heading that precedes the lessons in a system prompt.
 pub const LESSONS_HEADING: &str = "Lessons from similar tasks:\n";
@@ -583,7 +583,7 @@ impl Objection {
 // Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
-    AskReply as Reply, AskRequest as Question, HistoryMessage as Earlier, ProgramFailure as Failure,
-    ProgramMessage as Word, ProgramStep as OwnStep, ProtocolLine as Line, ReplyTokens as Tokens,
-    RuntimeMessage as Answer, ToolCallRequest as Call,
+    AskReply as Reply, AskRequest as Question, HistoryMessage as Earlier, PROTOCOL_VERSION as PROTOCOL,
+    ProgramFailure as Failure, ProgramMessage as Word, ProgramStep as OwnStep, ProtocolLine as Line,
+    ReplyTokens as Tokens, RuntimeMessage as Answer, ToolCallRequest as Call,
 };

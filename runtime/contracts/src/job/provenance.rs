@@ -59,6 +59,10 @@ pub struct ForkRequest {
 }
 
 /// Returns the name for a copy of the job `name`. `kind` is `fork` or `shadow`.
-pub fn name_of_copy(kind: &str, name: &str) -> String {
+pub fn copy_job_name(kind: &str, name: &str) -> String {
     format!("{kind}-{name}").chars().take(NAME_CHARS_MAX).collect()
 }
+
+// Former names, for backward compatibility.
+#[doc(hidden)]
+pub use self::copy_job_name as name_of_copy;

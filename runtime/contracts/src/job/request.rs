@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::chain::{ChainLink, links_of};
+use super::chain::{ChainLink, split_into_links};
 use crate::codes;
 use crate::digest::{Blob, Digest};
 use crate::fault::UserError;
@@ -50,13 +50,13 @@ pub struct RequestDelta {
     /// References to tool results that were cut out of the items to avoid storing them twice, in order of
     /// removal.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub quotes: Vec<Quote>,
+    pub quotes: Vec<ToolResultRef>,
 }
 
 /// A reference that replaces a tool result, already stored by an earlier step of the task, at an offset in a
 /// request item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Quote {
+pub struct ToolResultRef {
     item: usize,
     at: usize,
     /// Digest of that result's blob.
@@ -146,8 +146,8 @@ impl ChainedRequest {
         raw: &RawRequest,
         tenant: &TenantId,
     ) -> serde_json::Result<(Self, Vec<Blob>)> {
-        let (of_fields, fields) = links_of(tenant, std::slice::from_ref(&raw.fields))?;
-        let (of_items, items) = links_of(tenant, &raw.items)?;
+        let (of_fields, fields) = split_into_links(tenant, std::slice::from_ref(&raw.fields))?;
+        let (of_items, items) = split_into_links(tenant, &raw.items)?;
         let rest = RawRequest {
             api: raw.api,
             fields: fields.concat(),
@@ -251,7 +251,7 @@ impl RequestDelta {
         let mut places = items.iter().enumerate();
         if let Some((item, at)) = places.find_map(|(place, item)| Some((place, item.find(&text)?))) {
             items[item].replace_range(at..at + text.len(), "");
-            self.quotes.push(Quote {
+            self.quotes.push(ToolResultRef {
                 item,
                 at,
                 output: body,
@@ -261,7 +261,7 @@ impl RequestDelta {
 
     /// Restores the tool results that [`Self::quote`] removed.
     pub async fn unquoted(mut self, load: &LoadBlob<'_>) -> Result<Self, UserError> {
-        while let Some(Quote { item, at, output }) = self.quotes.pop() {
+        while let Some(ToolResultRef { item, at, output }) = self.quotes.pop() {
             let text = json_escaped_text(&load_json(load, output).await?);
             let item = self.raw.as_mut().and_then(|(_, items)| items.get_mut(item));
             let item = item.filter(|item| item.is_char_boundary(at));
@@ -335,7 +335,7 @@ pub fn shared_turns(one: &ModelRequest, other: &ModelRequest) -> Option<usize> {
 
 // Former names, for backward compatibility.
 #[doc(hidden)]
-pub use self::{JournaledRequest as KeptRequest, RequestDelta as Addition};
+pub use self::{JournaledRequest as KeptRequest, RequestDelta as Addition, ToolResultRef as Quote};
 
 #[doc(hidden)]
 impl JournaledRequest {

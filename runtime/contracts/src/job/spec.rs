@@ -374,7 +374,7 @@ pub struct WorkSpec {
     pub context_tokens_max: u32,
     /// Maximum tokens per response, reasoning included. A tight budget lowers it, but not below 2 000.
     #[serde(default = "omitted", skip_serializing_if = "is_omitted")]
-    #[schemars(!default, !skip_serializing_if, extend("default" = Self::ANSWER_TOKENS))]
+    #[schemars(!default, !skip_serializing_if, extend("default" = Self::ANSWER_TOKENS_DEFAULT))]
     pub answer_tokens_max: u32,
     /// Maximum file size in bytes; larger files are skipped and reported.
     pub file_bytes_max: u64,
@@ -397,18 +397,18 @@ pub struct WorkSpec {
     pub default_answer_limit: bool,
     /// Whether the job's author omitted `answer_tokens_max`. Only used until the job is submitted.
     #[serde(skip)]
-    pub omits_answer_limit: Omission,
+    pub omits_answer_limit: OmittedFlag,
     /// Whether the job's author omitted `steps_per_task_max`. JSON and TOML preserve the omission until the job is
     /// submitted.
     #[serde(skip)]
-    pub omits_steps: Omission,
+    pub omits_steps: OmittedFlag,
 }
 
 /// A flag that records whether a value was omitted. All instances compare equal, because journals do not store it.
 #[derive(Debug, Clone, Copy, Default, Eq)]
-pub struct Omission(bool);
+pub struct OmittedFlag(bool);
 
-impl PartialEq for Omission {
+impl PartialEq for OmittedFlag {
     fn eq(&self, _: &Self) -> bool {
         true
     }
@@ -427,13 +427,13 @@ const fn is_omitted(number: &u32) -> bool {
 impl<'de> Deserialize<'de> for WorkSpec {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut work = Self::deserialize(deserializer)?;
-        work.omits_steps = Omission(is_omitted(&work.steps_per_task_max));
+        work.omits_steps = OmittedFlag(is_omitted(&work.steps_per_task_max));
         if work.omits_steps.0 {
             work.steps_per_task_max = Self::STEPS_DEFAULT;
         }
-        work.omits_answer_limit = Omission(is_omitted(&work.answer_tokens_max));
+        work.omits_answer_limit = OmittedFlag(is_omitted(&work.answer_tokens_max));
         if work.omits_answer_limit.0 {
-            work.answer_tokens_max = Self::ANSWER_TOKENS;
+            work.answer_tokens_max = Self::ANSWER_TOKENS_DEFAULT;
         }
         Ok(work)
     }
@@ -470,9 +470,9 @@ impl WorkSpec {
         if is_for_workers && self.is_step_limit_unset() {
             self.steps_per_task_max = Self::WORKER_STEPS_DEFAULT;
         }
-        self.omits_steps = Omission(false);
+        self.omits_steps = OmittedFlag(false);
         self.default_answer_limit = self.has_default_answer_limit();
-        self.omits_answer_limit = Omission(false);
+        self.omits_answer_limit = OmittedFlag(false);
     }
 
     /// The largest `priority` value, which is the lowest priority.
@@ -490,12 +490,12 @@ impl WorkSpec {
 }
 
 impl WorkSpec {
-    const ANSWER_TOKENS: u32 = 16_000;
+    const ANSWER_TOKENS_DEFAULT: u32 = 16_000;
 
     /// Whether `answer_tokens_max` is unset, in which case an agent may use its own limit.
     pub const fn has_default_answer_limit(&self) -> bool {
         (self.omits_answer_limit.0 || self.default_answer_limit)
-            && self.answer_tokens_max == Self::ANSWER_TOKENS
+            && self.answer_tokens_max == Self::ANSWER_TOKENS_DEFAULT
     }
 
     /// Maximum value of `answer_tokens_max`.
@@ -509,7 +509,7 @@ impl Default for WorkSpec {
             attempts_max: 3,
             steps_per_task_max: Self::STEPS_DEFAULT,
             context_tokens_max: 32_000,
-            answer_tokens_max: Self::ANSWER_TOKENS,
+            answer_tokens_max: Self::ANSWER_TOKENS_DEFAULT,
             file_bytes_max: 64 * 1024 * 1024,
             chunk_bytes: 48 * 1024,
             priority: 3,
@@ -518,8 +518,8 @@ impl Default for WorkSpec {
             tool_choice: None,
             cache: None,
             default_answer_limit: false,
-            omits_answer_limit: Omission(true),
-            omits_steps: Omission(true),
+            omits_answer_limit: OmittedFlag(true),
+            omits_steps: OmittedFlag(true),
         }
     }
 }
@@ -684,6 +684,9 @@ mod share_text {
 }
 
 // Former names, for backward compatibility.
+#[doc(hidden)]
+pub use self::OmittedFlag as Omission;
+
 #[doc(hidden)]
 impl JobSpec {
     pub fn usual_model<'a>(&'a self, role: Option<&'a RoleSpec>) -> &'a ModelName {

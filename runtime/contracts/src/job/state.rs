@@ -48,7 +48,7 @@ pub use shared_artifacts::{SharedArtifact, SharedArtifacts};
 pub use tasks::JobTasks;
 pub use tiers::RefusedTier;
 pub use waits::{Ballots, Grant, WaitState, Waits};
-pub use workspace::{APPLYING, TaskCopy, WorkspaceState};
+pub use workspace::{APPLY_NODE, TaskCopy, WorkspaceState};
 
 mod children;
 mod claims;
@@ -69,10 +69,10 @@ mod warnings;
 mod workspace;
 
 /// The node name under which the planning task is listed. Plan nodes may not use it.
-pub const PLANNING: &str = "#plan";
+pub const PLANNING_NODE: &str = "#plan";
 
 /// The node name under which compensation tasks are listed.
-pub const UNDOING: &str = "#undo";
+pub const UNDO_NODE: &str = "#undo";
 
 /// The state of a job, built by applying its journal's events in order.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -461,15 +461,15 @@ impl JobState {
     /// Applies an event, and returns the positions of the tasks that it changed.
     pub fn apply(&mut self, event: &JobEvent) -> Vec<usize> {
         self.apply_to_delegations(event);
-        let changed = self.fold(event);
+        let changed = self.apply_event(event);
         let mut failures = std::mem::take(&mut self.failures);
         failures.apply(self, event, &changed);
         self.failures = failures;
         changed
     }
 
-    fn fold(&mut self, event: &JobEvent) -> Vec<usize> {
-        self.calls.begin_event();
+    fn apply_event(&mut self, event: &JobEvent) -> Vec<usize> {
+        self.calls.clear_changed();
         self.apply_to_warnings(event);
         if self.keeps_history {
             self.shared.apply(event);
@@ -479,14 +479,14 @@ impl JobState {
         }
         match event {
             JobEvent::JobSubmitted { spec } => {
-                self.scores.init(spec);
+                self.scores.set_known_answers(spec);
                 self.spec = Some(Arc::clone(spec));
             }
             JobEvent::LeadChanged { epoch, .. } => return self.change_lead(*epoch),
             JobEvent::PlanRefused { reasons, .. } => self.refused.push(reasons.clone()),
             JobEvent::PlanProposed { plan, .. } => return self.adopt_plan(plan),
-            JobEvent::NodeExpanded { node, items } => return self.expand(node, items),
-            JobEvent::NodeGrown { node, items } => return self.grow(node, items),
+            JobEvent::NodeExpanded { node, items } => return self.expand_map(node, items),
+            JobEvent::NodeGrown { node, items } => return self.grow_map(node, items),
             JobEvent::NodeSkipped { node, detail } => return self.skip_node(node, detail),
             JobEvent::PlanPatched {
                 patch,
@@ -579,13 +579,13 @@ impl JobState {
         let workspace = &mut self.workspace;
         match event {
             JobEvent::WorkspaceChanged { version } if self.keeps_history || version.name == PATCH => {
-                workspace.record(version);
+                workspace.record_version(version);
                 self.calls.record_workspace_edit(version.owner);
             }
             _ if !self.keeps_history => {}
             JobEvent::TaskStarted { task_id, .. } => {
                 let parent = self.parent_of(*task_id);
-                self.workspace.start(*task_id, parent);
+                self.workspace.ensure_copy(*task_id, parent);
             }
             JobEvent::WorkspaceRebased { task_id, onto } => workspace.rebase(*task_id, *onto),
             JobEvent::TaskRetried {
@@ -594,9 +594,9 @@ impl JobState {
                 ..
             }
             | JobEvent::TaskEscalated { task_id, .. }
-            | JobEvent::TaskSucceeded { task_id, .. } => workspace.discard(*task_id),
+            | JobEvent::TaskSucceeded { task_id, .. } => workspace.discard_copy(*task_id),
             JobEvent::TaskReopened { task_id, .. } => {
-                workspace.discard(*task_id);
+                workspace.discard_copy(*task_id);
                 workspace.outdate_patch();
             }
             _ => {}
@@ -1026,7 +1026,7 @@ impl JobState {
         let is_judged = task.has_posted || task.path().is_some();
         let score = score_milli.filter(|_| is_judged).map(|score_milli| TaskScore {
             score_milli,
-            class: self.scores.class_of(task.path()),
+            class: self.scores.evidence_class(task.path()),
             arm: task.arm,
         });
         self.set_score(position, score);
@@ -1035,7 +1035,7 @@ impl JobState {
     /// Gives a task the score of the work that it reuses, unless that score has a different evidence class,
     /// for example because it came from known answers that this job lacks.
     pub(super) fn inherit_score(&mut self, position: usize, score: TaskScore) {
-        let class = self.scores.class_of(self.tasks[position].path());
+        let class = self.scores.evidence_class(self.tasks[position].path());
         self.set_score(position, Some(score).filter(|score| score.class == class));
     }
 
@@ -1053,8 +1053,9 @@ impl JobState {
 // Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
-    JobSeed as Beginning, JobTasks as Tasks, PlanNodeStatus as NodeStanding, QuestionState as Question,
-    WorkBaseline as Base, WorkClaims as Claims,
+    APPLY_NODE as APPLYING, JobSeed as Beginning, JobTasks as Tasks, PLANNING_NODE as PLANNING,
+    PlanNodeStatus as NodeStanding, QuestionState as Question, UNDO_NODE as UNDOING, WorkBaseline as Base,
+    WorkClaims as Claims,
 };
 
 #[cfg(test)]

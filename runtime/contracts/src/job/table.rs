@@ -20,7 +20,7 @@ const ROW_BYTES_MAX: usize = 1024 * 1024;
 const BYTES_MAX: usize = 512 * 1024 * 1024;
 
 /// Returns the error for an invalid table.
-pub fn invalid(message: impl std::fmt::Display) -> UserError {
+pub fn invalid_table(message: impl std::fmt::Display) -> UserError {
     UserError::new(&codes::TABLE_INVALID, message)
 }
 
@@ -217,7 +217,7 @@ impl TableHeader {
             match (found.next(), found.next()) {
                 (Some((position, _)), None) => return Ok(position),
                 (Some(_), Some(_)) => {
-                    return Err(invalid(format!(
+                    return Err(invalid_table(format!(
                         "several columns are named `{name}`: rename all but one"
                     )));
                 }
@@ -229,7 +229,7 @@ impl TableHeader {
             .iter()
             .map(|column| format!("`{:.40}`", column.name))
             .collect();
-        Err(invalid(format!(
+        Err(invalid_table(format!(
             "the table has no column `{name}`; its columns are {:.1000}",
             names.join(", ")
         )))
@@ -253,7 +253,7 @@ pub struct TableRequest {
 
 /// Collects rows into batches. Each batch is a blob with one line of JSON per row.
 #[derive(Debug, Default)]
-pub struct Batches {
+pub struct BatchBuilder {
     full: Vec<Blob>,
     open: Vec<u8>,
     bytes: usize,
@@ -261,22 +261,22 @@ pub struct Batches {
     pub rows: u64,
 }
 
-impl Batches {
+impl BatchBuilder {
     /// Adds a row. Fails if the row or the whole table exceeds its size limit.
     pub fn push(&mut self, row: &TableRow) -> Result<(), UserError> {
         let before = self.open.len();
-        serde_json::to_writer(&mut self.open, row).map_err(invalid)?;
+        serde_json::to_writer(&mut self.open, row).map_err(invalid_table)?;
         self.open.push(b'\n');
         self.rows += 1;
         self.bytes += self.open.len() - before;
         if self.open.len() - before > ROW_BYTES_MAX {
-            return Err(invalid(format!(
+            return Err(invalid_table(format!(
                 "row {} exceeds {ROW_BYTES_MAX} bytes: shorten it",
                 row.0
             )));
         }
         if self.bytes > BYTES_MAX {
-            return Err(invalid(format!(
+            return Err(invalid_table(format!(
                 "the rows exceed {BYTES_MAX} bytes: split the table"
             )));
         }
@@ -297,4 +297,4 @@ impl Batches {
 
 // Former names, for backward compatibility.
 #[doc(hidden)]
-pub use self::TableCell as Cell;
+pub use self::{BatchBuilder as Batches, TableCell as Cell, invalid_table as invalid};

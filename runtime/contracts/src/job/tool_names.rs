@@ -62,7 +62,7 @@ pub const ALIASES: [(&str, &[&str]); 11] = [
 ];
 
 /// Returns the built-in tools that correspond to a coding assistant's tool name.
-pub fn aliased(name: &str) -> &'static [&'static str] {
+pub fn resolve_alias(name: &str) -> &'static [&'static str] {
     let is_alias = |names: &str| names.split(' ').any(|alias| alias.eq_ignore_ascii_case(name));
     let found = ALIASES.iter().find(|(names, _)| is_alias(names));
     found.map_or(&[], |(_, tools)| tools)
@@ -78,7 +78,7 @@ pub fn mcp_tool_name(server: &str, tool: &str) -> String {
     if full_mcp_tool_name(server, "").len() > PREFIX_CHARS {
         name
     } else {
-        shortened(&name)
+        shorten_name(&name)
     }
 }
 
@@ -88,7 +88,7 @@ pub fn full_mcp_tool_name(server: &str, tool: &str) -> String {
     format!("mcp__{server}__{tool}").replace(is_replaced, "_")
 }
 
-fn shortened(name: &str) -> String {
+fn shorten_name(name: &str) -> String {
     if name.len() <= TOOL_NAME_CHARS_MAX {
         return name.to_owned();
     }
@@ -97,20 +97,20 @@ fn shortened(name: &str) -> String {
 }
 
 /// Whether `name` matches `tool`: literally, as an alias, or as a group such as all tools of a server.
-pub fn stands_for(name: &str, tool: &str) -> bool {
+pub fn matches_tool(name: &str, tool: &str) -> bool {
     if name == tool {
         return true;
     }
     if !tool.starts_with("mcp__") {
         let is_of_skills =
             name.eq_ignore_ascii_case(SKILL) && ["read_skill", "run_skill_script"].contains(&tool);
-        return is_of_skills || (!DEFAULTS.contains(&name) && aliased(name).contains(&tool));
+        return is_of_skills || (!DEFAULTS.contains(&name) && resolve_alias(name).contains(&tool));
     }
     match (name.split_once('/'), name.strip_prefix("mcp__")) {
         (Some((server, "*")), _) => tool.starts_with(&mcp_tool_name(server, "")),
         (Some((server, own)), _) => tool == mcp_tool_name(server, own),
         (None, Some(server)) => {
-            tool == shortened(name) || tool.starts_with(&mcp_tool_name(server.trim_end_matches("__*"), ""))
+            tool == shorten_name(name) || tool.starts_with(&mcp_tool_name(server.trim_end_matches("__*"), ""))
         }
         (None, None) => false,
     }
@@ -123,11 +123,17 @@ pub fn is_well_formed(name: &str) -> bool {
     };
     let is_of_server = match name.split_once('/') {
         Some((server, tool)) => is_plain(server) && (tool == "*" || is_plain(tool)),
-        None => name.starts_with("mcp__") && is_tool_name(&shortened(name.trim_end_matches("__*"))),
+        None => name.starts_with("mcp__") && is_tool_name(&shorten_name(name.trim_end_matches("__*"))),
     };
-    crate::id::is_name(name) || is_of_server || name.eq_ignore_ascii_case(SKILL) || !aliased(name).is_empty()
+    crate::id::is_name(name)
+        || is_of_server
+        || name.eq_ignore_ascii_case(SKILL)
+        || !resolve_alias(name).is_empty()
 }
 
 // Former names, for backward compatibility.
 #[doc(hidden)]
-pub use self::{full_mcp_tool_name as in_full, mcp_tool_name as of_server};
+pub use self::{
+    full_mcp_tool_name as in_full, matches_tool as stands_for, mcp_tool_name as of_server,
+    resolve_alias as aliased,
+};

@@ -100,7 +100,7 @@ impl RecallQuery {
         check_text("task", &self.task, TEXT_BYTES_MAX)?;
         for (name, labels) in [("tags", &self.tags), ("options", &self.options)] {
             if labels.len() > LIST_ITEMS_MAX {
-                return Err(invalid(name, &format!("at most {LIST_ITEMS_MAX} entries")));
+                return Err(invalid_field(name, &format!("at most {LIST_ITEMS_MAX} entries")));
             }
             for label in labels {
                 check_text(name, label, LABEL_BYTES_MAX)?;
@@ -187,17 +187,20 @@ impl OutcomeReport {
     /// Rejects a report with a value out of range.
     pub fn check(&self) -> Result<(), UserError> {
         if !(0.0..=1.0).contains(&self.score) {
-            return Err(invalid("score", "a number from 0 to 1"));
+            return Err(invalid_field("score", "a number from 0 to 1"));
         }
         if self.cost.is_some_and(|cost| !(0.0..=COST_MAX).contains(&cost)) {
-            return Err(invalid("cost", &format!("US dollars from 0 to {COST_MAX}")));
+            return Err(invalid_field("cost", &format!("US dollars from 0 to {COST_MAX}")));
         }
         if self.used.as_ref().is_some_and(|used| used.len() > LIST_ITEMS_MAX) {
-            return Err(invalid("used", &format!("at most {LIST_ITEMS_MAX} entries")));
+            return Err(invalid_field(
+                "used",
+                &format!("at most {LIST_ITEMS_MAX} entries"),
+            ));
         }
         for (name, text) in [("tried", &self.tried), ("why", &self.why)] {
             if text.as_ref().is_some_and(|text| text.len() > TEXT_BYTES_MAX) {
-                return Err(invalid(name, &format!("at most {TEXT_BYTES_MAX} bytes")));
+                return Err(invalid_field(name, &format!("at most {TEXT_BYTES_MAX} bytes")));
             }
         }
         Ok(())
@@ -430,12 +433,12 @@ fn deserialize_nullable_list<'de, D: Deserializer<'de>>(deserializer: D) -> Resu
 
 pub(super) fn check_text(name: &str, text: &str, bytes_max: usize) -> Result<(), UserError> {
     if text.trim().is_empty() || text.len() > bytes_max {
-        return Err(invalid(name, &format!("text of 1 to {bytes_max} bytes")));
+        return Err(invalid_field(name, &format!("text of 1 to {bytes_max} bytes")));
     }
     Ok(())
 }
 
-pub(super) fn invalid(name: &str, expected: &str) -> UserError {
+pub(super) fn invalid_field(name: &str, expected: &str) -> UserError {
     UserError::new(
         &codes::REQUEST_INVALID,
         format!("invalid `{name}`: expected {expected}"),

@@ -317,7 +317,7 @@ pub struct Exposure {
 
 impl Exposure {
     /// Returns whether it is a standing note: an objection or a tool's error that nearly every task of the role is shown.
-    pub fn is_standing(&self) -> bool {
+    pub fn is_standing_note(&self) -> bool {
         self.chosen == SelectionReason::Convention && self.credit_milli.is_none()
     }
 }

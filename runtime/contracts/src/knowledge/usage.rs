@@ -19,7 +19,7 @@ pub struct WorkCost {
 
 impl WorkCost {
     /// Returns the cost of one task.
-    pub fn of_task(is_accepted: bool, calls: u64, tokens: u64) -> Self {
+    pub fn for_task(is_accepted: bool, calls: u64, tokens: u64) -> Self {
         Self {
             accepted: is_accepted.into(),
             calls,

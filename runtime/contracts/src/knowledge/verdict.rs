@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::external::{AcceptedLesson, RunVerdict, check_text, invalid};
+use super::external::{AcceptedLesson, RunVerdict, check_text, invalid_field};
 use super::report::Rating;
 use crate::fault::UserError;
 use crate::id::{SignalId, TaskId};
@@ -75,7 +75,7 @@ pub fn lesson_text(comment: Option<&str>, answer: Option<&str>) -> Result<Option
     }
     if bytes > CORRECTION_BYTES_MAX {
         let expected = format!("at most {CORRECTION_BYTES_MAX} bytes together with `answer`");
-        return Err(invalid("comment", &expected));
+        return Err(invalid_field("comment", &expected));
     }
     let answer = answer.map(|answer| format!("{ANSWER_PREFIX}{}", answer.trim()));
     Ok(match (answer, comment.map(str::trim)) {

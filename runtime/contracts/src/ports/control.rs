@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use crate::id::TenantId;
 use crate::ports::clock::Timestamp;
 use crate::ports::operations::AuditEntry;
-use crate::ports::store::{AuditLogReport, Scrub, StoreError};
+use crate::ports::store::{AuditLogReport, ScrubDepth, StoreError};
 
 /// A namespace of rows. Row names are unique within it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -229,7 +229,7 @@ pub trait AuditedControl: ControlStore {
 
     /// Purges deleted data from the store's files. The default does nothing, because a database server does this
     /// itself.
-    fn scrub(&self, _depth: Scrub) -> BoxFuture<'_, Result<(), StoreError>> {
+    fn scrub(&self, _depth: ScrubDepth) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async { Ok(()) })
     }
 

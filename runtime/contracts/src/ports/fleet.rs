@@ -47,7 +47,7 @@ pub trait PeerEvents: Send + Sync {
 
     /// Called when a node reports its current view of model providers. The report replaces all earlier ones from that
     /// node. An implementation that calls no providers can ignore it.
-    fn provider_news(&self, from: u64, news: Vec<ProviderNews>) {
+    fn provider_news(&self, from: u64, news: Vec<ProviderReport>) {
         let _ = (from, news);
     }
 }
@@ -57,26 +57,26 @@ pub trait PeerEvents: Send + Sync {
 ///
 /// Times are durations instead of timestamps, because the nodes' clocks differ.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProviderNews {
+pub struct ProviderReport {
     /// A fingerprint of the provider's address, the key and the model's name. Neither keys nor names are transmitted,
     /// and a node with a different key ignores the entry.
     pub about: u64,
     /// The node's own demand, in requests per minute.
     pub wanted: u32,
     /// The account's rate limit, if the node has discovered it itself.
-    pub pace: Option<ProviderPace>,
+    pub pace: Option<ProviderRateLimit>,
     /// How long the node will not call the model, if it has found the model to be unavailable.
     pub closed_for: Option<Millis>,
 }
 
-impl ProviderNews {
+impl ProviderReport {
     /// Maximum number of models that one node reports on.
     pub const MODELS_MAX: usize = 64;
 }
 
 /// An account's rate limit, which all nodes share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProviderPace {
+pub struct ProviderRateLimit {
     /// Requests per minute.
     pub requests: Option<u32>,
     /// Tokens per minute.
@@ -303,4 +303,6 @@ pub trait FleetControl: Send + Sync {
 
 // Former names, for backward compatibility.
 #[doc(hidden)]
-pub use self::PeerRequestHandler as PeerDesk;
+pub use self::{
+    PeerRequestHandler as PeerDesk, ProviderRateLimit as ProviderPace, ProviderReport as ProviderNews,
+};

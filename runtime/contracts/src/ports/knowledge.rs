@@ -12,7 +12,7 @@ use crate::knowledge::signal::Receipt;
 use crate::knowledge::usage::WorkCost;
 use crate::ports::clock::Timestamp;
 use crate::ports::cluster::StoreFuture;
-use crate::ports::store::Scrub;
+use crate::ports::store::ScrubDepth;
 
 /// The interface through which agents and leads use the knowledge base.
 pub trait Knowledge: Send + Sync {
@@ -109,7 +109,7 @@ pub struct KnowledgeBatch {
     pub replaced: Vec<ReceiptRow>,
     /// If set, deleted data is then purged from the store's files. If that fails, the rest of the batch may still be
     /// durable.
-    pub scrub: Option<Scrub>,
+    pub scrub: Option<ScrubDepth>,
 }
 
 /// A stored receipt.

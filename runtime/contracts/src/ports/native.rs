@@ -56,7 +56,7 @@ pub struct PromptMaterial {
     /// The key in `data` of the list that receives the pieces that are not dropped.
     pub list: &'static str,
     /// The order in which pieces are dropped.
-    pub ranking: Ranking,
+    pub ranking: PieceRanking,
 }
 
 /// One piece of a prompt's long content.
@@ -71,7 +71,7 @@ pub struct PromptPiece {
 
 /// The order in which pieces are dropped if a prompt gets too long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Ranking {
+pub enum PieceRanking {
     /// Drops the last pieces first, so that the others keep their numbers.
     #[default]
     Listed,
@@ -212,13 +212,13 @@ impl CheckVerdict {
 
 /// A registry of native parts, keyed by the names that bundles use for them.
 #[derive(Clone, Default)]
-pub struct Natives {
+pub struct NativeRegistry {
     composers: BTreeMap<&'static str, Arc<dyn Composer>>,
     checks: BTreeMap<&'static str, Arc<dyn NativeCheck>>,
     roles: BTreeMap<&'static str, Arc<dyn NativeRole>>,
 }
 
-impl Natives {
+impl NativeRegistry {
     /// Registers a composer under `name`.
     #[must_use]
     pub fn composer(mut self, name: &'static str, composer: impl Composer + 'static) -> Self {
@@ -278,7 +278,7 @@ impl Natives {
     }
 }
 
-impl fmt::Debug for Natives {
+impl fmt::Debug for NativeRegistry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.names().fmt(f)
     }
@@ -296,6 +296,6 @@ pub struct NativeNames {
 // Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
-    CheckVerdict as Verdict, NativeCheck as Check, PromptMaterial as Material, PromptPiece as Piece,
-    ValidatedAnswer as Answered,
+    CheckVerdict as Verdict, NativeCheck as Check, NativeRegistry as Natives, PieceRanking as Ranking,
+    PromptMaterial as Material, PromptPiece as Piece, ValidatedAnswer as Answered,
 };

@@ -227,7 +227,7 @@ impl Default for ProgramFiles {
 
 /// The environment variables that are passed to a program: the [task](TASK_VARIABLE), the goal and the name of its
 /// item.
-pub type Variables = Vec<(Cow<'static, str>, String)>;
+pub type ProgramEnv = Vec<(Cow<'static, str>, String)>;
 
 /// The environment variable with the task's ID, which is the same in every attempt.
 pub const TASK_VARIABLE: &str = "ANTHILL_TASK";
@@ -246,7 +246,7 @@ pub trait Programs: Send + Sync {
         &self,
         program: &Program,
         files: &ProgramFiles,
-        variables: &Variables,
+        variables: &ProgramEnv,
     ) -> Result<Box<dyn Process>, AgentFailure>;
 }
 
@@ -295,12 +295,12 @@ pub enum ProcessEvent {
     /// The program exceeded its output limit: one line, or the whole output, is longer than this many bytes.
     TooMuch(u64),
     /// The program has exited.
-    Ended(Exit),
+    Ended(ProgramExit),
 }
 
 /// The exit status of a program, with diagnostics.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Exit {
+pub struct ProgramExit {
     /// The exit code; `None` if a signal ended the program, or if it was killed because it kept running after closing
     /// its stdout.
     pub code: Option<i32>,
@@ -316,7 +316,7 @@ pub struct Exit {
     pub hint: Option<String>,
 }
 
-impl Exit {
+impl ProgramExit {
     /// Returns a short description for error messages.
     pub fn describe(&self) -> String {
         let how = match (&self.excess, self.code, self.signal) {
@@ -353,11 +353,12 @@ pub fn summarize_stderr(complaint: &str) -> String {
 // Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
-    ProcessEvent as Heard, ProgramInput as Told, ProgramIoFormat as Speech, summarize_stderr as essence,
+    ProcessEvent as Heard, ProgramEnv as Variables, ProgramExit as Exit, ProgramInput as Told,
+    ProgramIoFormat as Speech, summarize_stderr as essence,
 };
 
 #[doc(hidden)]
-impl Exit {
+impl ProgramExit {
     pub fn words(&self) -> String {
         self.describe()
     }

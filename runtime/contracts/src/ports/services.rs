@@ -244,7 +244,7 @@ pub trait JobReads: Send + Sync {
 
     /// Returns a batch of a table's rows, with their results so far. Batches are numbered from 0.
     fn batch(&self, job_id: JobId, batch: usize) -> PortFuture<'_, BatchResults> {
-        Box::pin(async move { Err(table::invalid(format!("{job_id} has no batch {batch}"))) })
+        Box::pin(async move { Err(table::invalid_table(format!("{job_id} has no batch {batch}"))) })
     }
 
     /// Returns the task restarts of the job and of its child jobs.
@@ -270,7 +270,11 @@ pub trait JobReads: Send + Sync {
         filter: &'a BatchFilter,
     ) -> PortFuture<'a, Vec<u8>> {
         let _ = (format, filter);
-        Box::pin(async move { Err(table::invalid(format!("read the rows of {job_id} in batches"))) })
+        Box::pin(async move {
+            Err(table::invalid_table(format!(
+                "read the rows of {job_id} in batches"
+            )))
+        })
     }
 }
 

@@ -15,13 +15,13 @@ use crate::job::document::{
     DocumentKind, DocumentSlice, Encoding, Passage, SkipReason, SkippedFile, SourceRange,
 };
 use crate::job::extracted_text::Provenance;
-use crate::job::table::{self, Batches, TableHeader, TableRequest};
+use crate::job::table::{self, BatchBuilder, TableHeader, TableRequest};
 use crate::job::task::ReasonCode;
 use crate::job::workspace::WorkspaceSpec;
 
 /// Maximum length of a quotation's source range, in bytes. If markup makes a match longer than this, the search
 /// continues with the next match.
-pub const PLACE_BYTES_MAX: u64 = 8 * 1024;
+pub const QUOTE_RANGE_BYTES_MAX: u64 = 8 * 1024;
 
 /// Maximum number of skipped files that an error names.
 const NAMED_FILES_MAX: usize = 3;
@@ -90,9 +90,9 @@ pub trait InputSources: Send + Sync {
     }
 
     /// Reads the job's single input as a table.
-    fn table(&self, request: &TableRequest) -> Result<(TableHeader, Batches), UserError> {
+    fn table(&self, request: &TableRequest) -> Result<(TableHeader, BatchBuilder), UserError> {
         let _ = request;
-        Err(table::invalid("these inputs have no table"))
+        Err(table::invalid_table("these inputs have no table"))
     }
 }
 
@@ -258,4 +258,6 @@ impl From<SourceError> for UserError {
 
 // Former names, for backward compatibility.
 #[doc(hidden)]
-pub use self::{DocumentListing as Listing, InputSources as Sources};
+pub use self::{
+    DocumentListing as Listing, InputSources as Sources, QUOTE_RANGE_BYTES_MAX as PLACE_BYTES_MAX,
+};

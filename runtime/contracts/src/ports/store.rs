@@ -80,7 +80,7 @@ pub struct ReclaimedStorage {
 
 /// How thoroughly deleted data is purged from a store's files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Scrub {
+pub enum ScrubDepth {
     /// Truncates the write-ahead log, and rewrites the database file if that is quick.
     Routine,
     /// Rewrites the file regardless of its size. Writes are blocked in the meantime.
@@ -88,7 +88,7 @@ pub enum Scrub {
 }
 
 /// A future that resolves once a frame is durable.
-pub type Durable = BoxFuture<'static, Result<(), StoreError>>;
+pub type DurabilityFuture = BoxFuture<'static, Result<(), StoreError>>;
 
 /// A resource that holds files, threads or connections.
 pub trait Close {
@@ -112,7 +112,7 @@ pub trait JournalStore: Close + Send + Sync {
     /// Frames must be written in the order in which they are queued, and if one is not written, all later ones must be
     /// discarded. The caller may therefore queue a frame before the previous one is durable. A frame that reuses the
     /// output of a job that has since been removed is rejected with [`StoreError::NoBlob`].
-    fn enqueue(&self, append: Append) -> BoxFuture<'_, Result<Durable, StoreError>>;
+    fn enqueue(&self, append: Append) -> BoxFuture<'_, Result<DurabilityFuture, StoreError>>;
 
     /// Appends one frame. On success, the frame and its blobs are durable.
     fn append(&self, append: Append) -> BoxFuture<'_, Result<(), StoreError>> {
@@ -240,10 +240,10 @@ pub trait ReadModels: Close + Send + Sync {
 
     /// Returns each tenant's model costs since `since`, which is the start of an hour. Within the current month, this
     /// includes removed jobs. Tenants that have spent nothing in that time are omitted.
-    fn spent(&self, since: Timestamp) -> BoxFuture<'_, Result<BTreeMap<TenantId, Costs>, StoreError>>;
+    fn spent(&self, since: Timestamp) -> BoxFuture<'_, Result<BTreeMap<TenantId, ModelCosts>, StoreError>>;
 
     /// Returns one tenant's entry of [`Self::spent`].
-    fn spent_by(&self, tenant: TenantId, since: Timestamp) -> BoxFuture<'_, Result<Costs, StoreError>> {
+    fn spent_by(&self, tenant: TenantId, since: Timestamp) -> BoxFuture<'_, Result<ModelCosts, StoreError>> {
         let spent = self.spent(since);
         Box::pin(async move { Ok(spent.await?.remove(&tenant).unwrap_or_default()) })
     }
@@ -272,7 +272,7 @@ pub type OpenJobs = BTreeMap<(TenantId, Option<ReasonCode>), u64>;
 
 /// Model costs. Only the token and dollar fields of the amounts are used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Costs {
+pub struct ModelCosts {
     /// The cost based on usage that providers reported.
     pub known: Amount,
     /// The cost that was charged at its upper bound. A step with no journaled end is included from the time
@@ -280,7 +280,7 @@ pub struct Costs {
     pub unknown: Amount,
 }
 
-impl Costs {
+impl ModelCosts {
     /// Returns the sum of two costs.
     #[must_use]
     pub const fn plus(self, other: Self) -> Self {
@@ -580,17 +580,17 @@ impl JobScore {
     /// Adds the score of a task.
     pub fn add(&mut self, score: &TaskScore) {
         self.by_answers = score.class == EvidenceClass::Test;
-        let sum = self.sum_of(score.arm);
+        let sum = self.arm_sum_mut(score.arm);
         (sum.tasks, sum.sum_milli) = (sum.tasks + 1, sum.sum_milli + u64::from(score.score_milli));
     }
 
     /// Removes the score of a task that was added earlier.
     pub fn remove(&mut self, score: &TaskScore) {
-        let sum = self.sum_of(score.arm);
+        let sum = self.arm_sum_mut(score.arm);
         (sum.tasks, sum.sum_milli) = (sum.tasks - 1, sum.sum_milli - u64::from(score.score_milli));
     }
 
-    const fn sum_of(&mut self, arm: Option<Arm>) -> &mut ScoreSum {
+    const fn arm_sum_mut(&mut self, arm: Option<Arm>) -> &mut ScoreSum {
         match arm {
             Some(Arm::Treated) => &mut self.with,
             Some(Arm::Control) => &mut self.control,
@@ -660,7 +660,7 @@ pub struct TaskRow {
 
 impl TaskRow {
     /// Returns the status for display. A table row whose work partly failed is `incomplete`.
-    pub fn state(&self) -> &'static str {
+    pub fn status_label(&self) -> &'static str {
         if self.status == TaskStatus::Succeeded && self.label.is_some() && self.detail.is_some() {
             "incomplete"
         } else {
@@ -996,8 +996,8 @@ impl From<StoreError> for UserError {
 // Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
-    AuditLogReport as TrailReport, HashChainViolation as AuditFlaw, JournalSnapshot as Snapshot,
-    ReclaimedStorage as Freed,
+    AuditLogReport as TrailReport, DurabilityFuture as Durable, HashChainViolation as AuditFlaw,
+    JournalSnapshot as Snapshot, ModelCosts as Costs, ReclaimedStorage as Freed, ScrubDepth as Scrub,
 };
 
 #[doc(hidden)]

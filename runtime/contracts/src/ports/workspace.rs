@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::digest::Blob;
 use crate::fault::AgentFailure;
 use crate::job::task::ReasonCode;
-use crate::ports::program::{Process, Program, ProgramFiles, Variables};
+use crate::ports::program::{Process, Program, ProgramEnv, ProgramFiles};
 use crate::ports::sources::SourcesRef;
 
 /// One copy of a job's files, in memory.
@@ -47,7 +47,7 @@ pub trait Workspace: Send + Sync {
         &self,
         program: &Program,
         files: &ProgramFiles,
-        variables: &Variables,
+        variables: &ProgramEnv,
     ) -> Result<Box<dyn Process>, AgentFailure>;
 }
 
@@ -161,7 +161,7 @@ pub trait WorkspacePrograms: Send + Sync {
         directory: &Path,
         program: &Program,
         files: &ProgramFiles,
-        variables: &Variables,
+        variables: &ProgramEnv,
     ) -> Result<Box<dyn Process>, AgentFailure>;
 
     /// Starts a program in a view. The view's path is passed in its environment.
@@ -170,7 +170,7 @@ pub trait WorkspacePrograms: Send + Sync {
         _: &SandboxView,
         _: &Program,
         _: &ProgramFiles,
-        _: &Variables,
+        _: &ProgramEnv,
     ) -> Result<Box<dyn Process>, StartError> {
         Err(StartError::NoView("this host has no namespaces".to_owned()))
     }

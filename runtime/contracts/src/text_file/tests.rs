@@ -16,8 +16,8 @@ fn the_byte_order_mark_is_stripped() {
     check(b"\xef\xbb\xbf", Ok(""));
     // Only the first one is a mark.
     check(b"\xef\xbb\xbf\xef\xbb\xbfa", Ok("\u{feff}a"));
-    assert_eq!(without_mark("\u{feff}{}"), "{}");
-    assert_eq!(without_mark("{}\u{feff}"), "{}\u{feff}");
+    assert_eq!(strip_bom("\u{feff}{}"), "{}");
+    assert_eq!(strip_bom("{}\u{feff}"), "{}\u{feff}");
 }
 
 #[test]

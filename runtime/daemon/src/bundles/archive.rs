@@ -26,7 +26,7 @@ use serde_json::Map;
 use tar::{Builder, EntryType, Header};
 
 use super::files::{default_name, load_files, parts};
-use super::{built_in_natives, ensure_valid, known_names, read_files};
+use super::{built_in_natives, ensure_valid, read_files, runtime_catalog};
 
 /// The remedy shown when a pushed bundle uses an operator-only feature.
 const REMEDY: &str = "remove it, or ask the operator to list the bundle's directory in `serve.bundles`";
@@ -96,7 +96,7 @@ pub(crate) fn read(archive: &[u8]) -> Result<Bundle, UserError> {
         natives: built_in_natives().names(),
         // A pushed bundle may not run programs, so it does not matter which are installed.
         has_program: None,
-        ..known_names()
+        ..runtime_catalog()
     };
     let mut reading = read_files(&files, &known);
     if let Some(wrapper) = wrapper.filter(|_| !files.contains_key(MANIFEST)) {

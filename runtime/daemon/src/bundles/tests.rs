@@ -6,7 +6,7 @@ use super::*;
 
 #[test]
 fn the_builtin_bundle_is_valid() {
-    let reading = folder::read(&anthill_brief::files(), &known_names());
+    let reading = folder::read(&anthill_brief::files(), &runtime_catalog());
     assert_eq!(reading.flaws, []);
     assert_eq!(reading.warnings, []);
     assert_eq!(plan_problems(default_bundle(), &BTreeMap::new()), []);

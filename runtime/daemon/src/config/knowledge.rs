@@ -163,11 +163,11 @@ impl KnowledgeConfig {
                 "`knowledge.embeddings.dimensions` needs a `provider`; omit it for a static model".to_owned(),
             );
         }
-        self.masks().map(drop)
+        self.compile_masks().map(drop)
     }
 
     /// Compiles `mask`.
-    pub(crate) fn masks(&self) -> Result<Vec<MaskPattern>, UserError> {
+    pub(crate) fn compile_masks(&self) -> Result<Vec<MaskPattern>, UserError> {
         let compile = |pattern: &String| {
             MaskPattern::new(pattern).map_err(|why| {
                 UserError::new(

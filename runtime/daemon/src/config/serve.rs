@@ -21,7 +21,7 @@ use super::{
 };
 
 /// The value of `listen` that disables the TCP listener.
-const OFF: &str = "off";
+const LISTEN_OFF: &str = "off";
 
 const DEFAULT_LISTEN: &str = "127.0.0.1:7700";
 
@@ -35,7 +35,7 @@ const JOBS_MAX: usize = anthill_supervisors::tenant::JOBS_MAX;
 const CONNECTIONS_MAX: usize = 100_000;
 
 /// The largest valid value of `requests_per_second_max`.
-const REQUESTS_MAX: usize = 1_000_000;
+const REQUESTS_PER_SECOND_MAX: usize = 1_000_000;
 
 /// Listen address and limits of the daemon, and the resources that remote callers may use.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -133,7 +133,7 @@ impl ServeConfig {
     /// Returns the TCP listen address, or `None` if only the Unix socket is served.
     pub fn socket(&self) -> Result<Option<SocketAddr>, UserError> {
         let listen = self.listen.as_deref().unwrap_or(DEFAULT_LISTEN);
-        if listen == OFF {
+        if listen == LISTEN_OFF {
             return Ok(None);
         }
         let refused = |why: &str| {
@@ -235,7 +235,7 @@ impl ServeConfig {
             (
                 "requests_per_second_max",
                 self.requests_per_second_max,
-                REQUESTS_MAX,
+                REQUESTS_PER_SECOND_MAX,
             ),
         ] {
             if !(1..=max).contains(&value) {

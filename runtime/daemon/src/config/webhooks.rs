@@ -69,7 +69,7 @@ pub enum MessageForm {
 impl WebhookConfig {
     pub(super) fn check(&self, rules: &NetworkRules) -> Result<(), String> {
         if self.url.parse::<SecretRef>().is_err() {
-            Self::checked_url(&self.url, rules)?;
+            Self::parse_allowed_url(&self.url, rules)?;
         }
         if self.secrets.is_empty() && self.form != Some(MessageForm::Slack) {
             return Err("`secrets` is empty: name one, such as `env:WEBHOOK_SECRET`".to_owned());
@@ -78,12 +78,12 @@ impl WebhookConfig {
     }
 
     /// Parses a URL and applies the network rules of HTTP tools to it. Errors omit its path, which may contain a token.
-    pub(crate) fn checked_url(text: &str, rules: &NetworkRules) -> Result<Url, String> {
+    pub(crate) fn parse_allowed_url(text: &str, rules: &NetworkRules) -> Result<Url, String> {
         let url = Url::parse(text).map_err(|error| format!("`url` is not a URL: {error}"))?;
         if !url.username().is_empty() || url.password().is_some() {
             return Err("`url` must not contain a user name or password".to_owned());
         }
-        rules.refusal_of_endpoint(&url).map_or(Ok(url), |why| {
+        rules.endpoint_rejection_reason(&url).map_or(Ok(url), |why| {
             Err(format!(
                 "{why}, or a literal address such as `http://127.0.0.1:8080`"
             ))

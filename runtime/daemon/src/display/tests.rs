@@ -6,13 +6,13 @@ use super::*;
 fn counts_and_times_are_human_readable() {
     assert_eq!(count(7), "7");
     assert_eq!(count(1_234_567), "1,234,567");
-    assert_eq!(counted(1, "step"), "1 step");
-    assert_eq!(counted(1000, "step"), "1,000 steps");
-    assert_eq!(time(850), "850 ms");
-    assert_eq!(time(4250), "4.2 s");
-    assert_eq!(time(185_000), "3 min 05 s");
-    assert_eq!(time(3_725_000), "1 h 02 min");
-    assert_eq!(moment(Timestamp(0)), "1970-01-01 00:00:00");
+    assert_eq!(count_with_noun(1, "step"), "1 step");
+    assert_eq!(count_with_noun(1000, "step"), "1,000 steps");
+    assert_eq!(duration(850), "850 ms");
+    assert_eq!(duration(4250), "4.2 s");
+    assert_eq!(duration(185_000), "3 min 05 s");
+    assert_eq!(duration(3_725_000), "1 h 02 min");
+    assert_eq!(timestamp(Timestamp(0)), "1970-01-01 00:00:00");
 }
 
 #[test]

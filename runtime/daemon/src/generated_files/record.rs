@@ -76,7 +76,7 @@ impl OutputFolderRecord {
         if results::unchanged_brief(&self.path).is_none() {
             return;
         }
-        let found = results::BRIEF_NAMES.map(|name| content(&self.path.join(name)));
+        let found = results::BRIEF_NAMES.map(|name| content_digest(&self.path.join(name)));
         let found = found.into_iter().filter_map(Result::ok).flatten();
         self.contents = found.map(|content| (content, None)).collect();
     }
@@ -109,7 +109,7 @@ impl OutputFolderRecord {
 
 /// Returns the digest of a non-empty regular file, or `None` if there is no data to lose: the path is missing, an empty
 /// file, or not a regular file, such as a device or pipe.
-pub fn content(path: &Path) -> io::Result<Option<Digest>> {
+pub fn content_digest(path: &Path) -> io::Result<Option<Digest>> {
     match fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         about => match about? {
@@ -218,7 +218,7 @@ pub fn relative_path(folder: &Path, path: &Path) -> PathBuf {
 
 // Former names, for backward compatibility.
 #[doc(hidden)]
-pub use self::{OutputFolderRecord as Folder, relative_path as seen_from};
+pub use self::{OutputFolderRecord as Folder, content_digest as content, relative_path as seen_from};
 
 #[cfg(test)]
 mod tests;

@@ -37,7 +37,7 @@ pub(super) fn uses_agent_bundle(spec: &JobSpec) -> bool {
 }
 
 /// Generates the agents' bundles and returns the function that the node uses to open bundles.
-pub(super) fn opener(
+pub(super) fn bundle_opener(
     agents: &[String],
     teams: &Teams,
     tools: BTreeMap<String, BundleTool>,

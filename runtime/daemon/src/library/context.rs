@@ -77,8 +77,8 @@ impl Context {
 
     /// Like [`Self::ask`], but parses the response as `T`. A response that violates the JSON Schema of `T` is an error.
     pub async fn ask_for<T: DeserializeOwned + JsonSchema>(&self, prompt: impl Into<String>) -> Result<T> {
-        let schema = ResponseSchema::of::<T>();
-        let text = self.ask_text(prompt.into(), Some(schema.value())).await?;
+        let schema = ResponseSchema::for_type::<T>();
+        let text = self.ask_text(prompt.into(), Some(schema.to_value())).await?;
         Ok(serde_json::from_value(schema.parse(&text)?)?)
     }
 
@@ -101,7 +101,7 @@ impl Context {
     pub async fn tool<T: DeserializeOwned>(&self, name: &str, arguments: impl Serialize) -> Result<T> {
         let arguments = to_json_object(name, arguments)?;
         let _slot = self.acquire_slot().await?;
-        let (args, key) = self.identify(name, arguments);
+        let (args, key) = self.assign_call_key(name, arguments);
         let call = ToolCallRequest {
             name: name.to_owned(),
             key,
@@ -134,7 +134,7 @@ impl Context {
     {
         let arguments = to_json_object(name, arguments)?;
         let _slot = self.acquire_slot().await?;
-        let (args, key) = self.identify(name, arguments);
+        let (args, key) = self.assign_call_key(name, arguments);
         let step = ProgramMessage::Step(ProgramStep {
             name: name.to_owned(),
             key,
@@ -201,7 +201,7 @@ impl Context {
 
     /// Returns a call's arguments and its key. The key is the call's ordinal among identical calls, so its
     /// identity does not depend on the order of other calls.
-    fn identify(&self, name: &str, arguments: Map<String, Value>) -> (Map<String, Value>, String) {
+    fn assign_call_key(&self, name: &str, arguments: Map<String, Value>) -> (Map<String, Value>, String) {
         let text = canonical_json(&arguments.clone().into());
         let mut counts = self.0.call_counts.lock().unwrap_or_else(PoisonError::into_inner);
         let count = counts

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anthill_bundle::Contract;
-use anthill_text::line::shortened;
+use anthill_text::line::shorten;
 use schemars::JsonSchema;
 use serde_json::Value;
 
@@ -23,7 +23,7 @@ pub(super) struct ResponseSchema {
 }
 
 impl ResponseSchema {
-    pub(super) fn of<T: JsonSchema>() -> Self {
+    pub(super) fn for_type<T: JsonSchema>() -> Self {
         let mut schema = schemars::schema_for!(T).to_value();
         let has_variants = ["oneOf", "anyOf", "allOf"]
             .iter()
@@ -43,7 +43,7 @@ impl ResponseSchema {
         }
     }
 
-    pub(super) fn value(&self) -> Value {
+    pub(super) fn to_value(&self) -> Value {
         Value::clone(&self.schema)
     }
 
@@ -52,7 +52,7 @@ impl ResponseSchema {
         let unfit = |problem: String| {
             format!(
                 "the model's response does not fit: {problem}; it was: {}",
-                shortened(text, QUOTED_CHARS_MAX)
+                shorten(text, QUOTED_CHARS_MAX)
             )
         };
         let fenced = text
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn a_response_must_fit_the_whole_schema() {
-        let rating = ResponseSchema::of::<Rating>();
+        let rating = ResponseSchema::for_type::<Rating>();
         assert_eq!(
             rating.parse("```json\n{\"stars\": 4}\n```"),
             Ok(json!({ "stars": 4 }))
@@ -99,8 +99,8 @@ mod tests {
                 "{text}"
             );
         }
-        let list = ResponseSchema::of::<Vec<Rating>>();
-        assert_eq!(list.value()["type"], "object");
+        let list = ResponseSchema::for_type::<Vec<Rating>>();
+        assert_eq!(list.to_value()["type"], "object");
         assert_eq!(
             list.parse(r#"{"value": [{"stars": 1}]}"#),
             Ok(json!([{ "stars": 1 }]))

@@ -179,7 +179,7 @@ impl DaemonContext {
             control,
             database,
             local_url: Arc::default(),
-            vault: Arc::new(bundles::host(data_dir)),
+            vault: Arc::new(bundles::program_host(data_dir)),
             _directory: directory,
             is_drained: AtomicBool::default(),
             uploads,
@@ -295,8 +295,8 @@ impl Incarnation {
         let collector = build_collector(context, config, parts, cluster);
         collector.serve();
         collector.apply_missed_erasures().await?;
-        context.keys.follow(cluster);
-        let hashes = context.reloader.follow(cluster);
+        context.keys.follow_changes(cluster);
+        let hashes = context.reloader.follow_cluster(cluster);
         let control = Arc::clone(&context.control);
         context.private_paths.follow(cluster, control);
         // Apply pending control changes before any job starts, including those that were confirmed before
@@ -338,14 +338,14 @@ impl Incarnation {
         });
         let mut services = background_tasks(context, parts, collector, fleet.clone(), tenants, knowledge);
         services = services
-            .with("gateway", gateway.clone(), GatewayService::run)
-            .with("schedules", inspector.schedules.clone(), ScheduleService::run)
-            .with("webhooks", inspector.webhooks.clone(), WebhookService::run)
-            .with("rollouts", rollouts, Rollouts::run)
-            .with("conversations", conversations, ConversationService::run);
+            .task("gateway", gateway.clone(), GatewayService::run)
+            .task("schedules", inspector.schedules.clone(), ScheduleService::run)
+            .task("webhooks", inspector.webhooks.clone(), WebhookService::run)
+            .task("rollouts", rollouts, Rollouts::run)
+            .task("conversations", conversations, ConversationService::run);
         if let Some(hashes) = hashes {
-            services = services.with("settings", (cluster.clone(), hashes), |(cluster, hashes)| {
-                settings::watch(cluster, hashes)
+            services = services.task("settings", (cluster.clone(), hashes), |(cluster, hashes)| {
+                settings::watch_drift(cluster, hashes)
             });
         }
         let started = services.start().await;
@@ -457,32 +457,32 @@ fn background_tasks(
     context
         .vitals
         .add_probes(probed, TaskSupervisorBuilder::new("services", clock()))
-        .with("erasures", Arc::clone(&collector), Collector::follow_erasures)
-        .with("collector", collector, Collector::run)
-        .with("fleet", fleet, FleetService::run)
-        .with(
+        .task("erasures", Arc::clone(&collector), Collector::follow_erasures)
+        .task("collector", collector, Collector::run)
+        .task("fleet", fleet, FleetService::run)
+        .task(
             "reflection",
             (knowledge, context.keys.tenants()),
             |(knowledge, tenants)| knowledge.run_reflection(tenants),
         )
-        .with("census", census, |(tenants, keys, clock)| {
+        .task("census", census, |(tenants, keys, clock)| {
             tenants.export_metrics(keys, clock)
         })
-        .with(
+        .task(
             "budgets",
             Arc::clone(&gate_components.budgets),
             |accounts| async move {
                 accounts.run_chunk_exchange().await;
             },
         )
-        .with("cache", (context.uploads.clone(), clock()), |(files, clock)| {
+        .task("cache", (context.uploads.clone(), clock()), |(files, clock)| {
             files.trim_loop(clock)
         })
-        .with("paths", paths, |(paths, control, serve)| {
+        .task("paths", paths, |(paths, control, serve)| {
             paths.publish(control, serve)
         })
-        .with("levels", rule, |(serve, shares, clock)| {
-            degrade::regulate(serve, shares, clock)
+        .task("levels", rule, |(serve, shares, clock)| {
+            degrade::adjust_levels(serve, shares, clock)
         })
 }
 
@@ -543,7 +543,7 @@ fn build_gateway(context: &DaemonContext, parts: &ReloadTargets, cluster: &Clust
     let cluster = cluster.clone();
     parts.local_node.node.follow_format(Box::new(move |format| {
         let cluster = cluster.clone();
-        Box::pin(async move { cluster.has_format(format).await })
+        Box::pin(async move { cluster.allows_format(format).await })
     }));
     gateway
 }
@@ -682,7 +682,7 @@ fn build_job_service(
         jobs_max: config.serve.jobs_max,
     });
     if context.is_drained.load(Ordering::Relaxed) {
-        jobs.stay_drained();
+        jobs.mark_drained();
     }
     let live = context.live.clone();
     jobs.serve_drain(move || live.now().drain.duration());

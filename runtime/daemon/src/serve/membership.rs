@@ -13,7 +13,7 @@ use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::cluster::NodeCard;
 use anthill_contracts::ports::store::StoreError;
 use anthill_postgres::coordinator::PgCoordinator;
-use anthill_postgres::{Database, FORMAT};
+use anthill_postgres::{Database, FORMAT_KEY};
 
 use crate::config::Config;
 use crate::notices;
@@ -38,7 +38,7 @@ pub(super) async fn join(
         name: config.cluster.node_name(&config.data.dir),
         version: crate::version::with_commit(),
         lease_ms: u64::try_from(config.cluster.lease.duration().as_millis()).unwrap_or(u64::MAX),
-        formats: [(FORMAT.to_owned(), EVENT_FORMAT.into())].into(),
+        formats: [(FORMAT_KEY.to_owned(), EVENT_FORMAT.into())].into(),
         ..NodeCard::default()
     };
     let coordinator = PgCoordinator::new(prompt);
@@ -50,8 +50,8 @@ pub(super) async fn join(
         clock,
     };
     let cluster = Cluster::join(arguments).await?;
-    cluster.follow_format(prompt.clone());
-    if let Err(problem) = adopt_format(&cluster, prompt).await {
+    cluster.set_format_database(prompt.clone());
+    if let Err(problem) = wait_for_writable_format(&cluster, prompt).await {
         cluster.leave().await;
         return Err(problem);
     }
@@ -60,7 +60,7 @@ pub(super) async fn join(
 
 /// Waits until the cluster's active format is one that this node can write. Older nodes that have died are expired in
 /// the meantime.
-async fn adopt_format(cluster: &Cluster, database: &Database) -> Result<(), UserError> {
+async fn wait_for_writable_format(cluster: &Cluster, database: &Database) -> Result<(), UserError> {
     let mut reported = Vec::new();
     loop {
         let older = database.adopt_format(&(BASE_FORMAT..=EVENT_FORMAT)).await?;

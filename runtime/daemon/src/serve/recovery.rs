@@ -85,7 +85,7 @@ pub(super) async fn restart_on_failure(
             if let Err(problem) = restart(context, present).await {
                 return problem;
             }
-            context.vitals.opened();
+            context.vitals.set_running();
             continue;
         }
         report_failure(context, &failure);
@@ -104,7 +104,7 @@ pub(super) async fn restart_on_failure(
             }
             report_failure(context, &failure);
         }
-        context.vitals.opened();
+        context.vitals.set_running();
         context.systemd.notify_status(SERVING);
         notices::notice("reopened the data directory; its jobs are resuming");
     }

@@ -42,7 +42,7 @@ pub(super) fn listen_for_owner(data_dir: &Path) -> Result<(UnixListener, SocketF
         );
         UserError::new(&codes::DATA_NOT_WRITABLE, message)
     };
-    let path = boot::socket_of(data_dir).map_err(|error| refused(&error))?;
+    let path = boot::socket_path(data_dir).map_err(|error| refused(&error))?;
     let bytes = path.as_os_str().len();
     if bytes > SOCKET_BYTES_MAX {
         return Err(refused(&format!(

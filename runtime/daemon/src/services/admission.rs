@@ -18,7 +18,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anthill_actors::metrics::refused_action;
+use anthill_actors::metrics::record_refused_action;
 use anthill_actors::planner;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -214,11 +214,11 @@ impl JobAdmission for DaemonAdmission {
             None if spec.submitter.is_some() => Some(Arc::clone(bundles::default_bundle())),
             _ => return self.needs_before_admission(spec),
         };
-        let mut needs = needs::of_inputs(spec);
+        let mut needs = needs::for_inputs(spec);
         // If the roles cannot be read now, the node that claims the job computes the remaining needs.
         if let Some(roles) = roles {
-            needs.extend(needs::of_roles(spec, &roles));
-            needs.extend(needs::of_prices(spec, &roles));
+            needs.extend(needs::for_roles(spec, &roles));
+            needs.extend(needs::for_prices(spec, &roles));
         }
         needs
     }
@@ -263,12 +263,12 @@ impl DaemonAdmission {
     /// Returns the needs of a job that has not passed admission. Its caller is unchecked, so only bundles
     /// available to its tenant are read.
     fn needs_before_admission(&self, spec: &JobSpec) -> Resources {
-        let mut needs = needs::of_inputs(spec);
+        let mut needs = needs::for_inputs(spec);
         let roles = match &spec.bundle {
             None => Some(Arc::clone(bundles::default_bundle())),
             Some(BundleRef::Kept { .. }) => None,
             Some(BundleRef::Folder(path)) if path.is_absolute() => {
-                needs.insert(needs::of_path(path));
+                needs.insert(needs::for_path(path));
                 None
             }
             Some(BundleRef::Folder(name)) => {
@@ -281,7 +281,7 @@ impl DaemonAdmission {
         };
         // An invalid job needs nothing for its roles, because any node can reject it.
         if let Some(roles) = roles.filter(|roles| planner::validate_spec(spec, roles).is_ok()) {
-            needs.extend(needs::of_roles(spec, &roles));
+            needs.extend(needs::for_roles(spec, &roles));
         }
         needs
     }
@@ -423,10 +423,10 @@ impl DaemonAdmission {
         }
         for model in models.into_iter().chain(&spec.review.model) {
             if !tenant.allows(model) {
-                refused_action(&spec.tenant, "allow_list");
+                record_refused_action(&spec.tenant, "allow_list");
                 let message = format!(
                     "invalid model `{}`: expected one that tenant `{}` may use: {}",
-                    display::shortened(&model.to_string(), SHOWN_CHARS_MAX),
+                    display::shorten(&model.to_string(), SHOWN_CHARS_MAX),
                     spec.tenant,
                     tenant.models.join(", ")
                 );
@@ -443,7 +443,7 @@ impl DaemonAdmission {
         if model.provider() != SCRIPTED || self.scripts.contains(model.name()) {
             return Ok(());
         }
-        let name = display::shortened(&model.to_string(), SHOWN_CHARS_MAX);
+        let name = display::shorten(&model.to_string(), SHOWN_CHARS_MAX);
         let message =
             format!("invalid model `{name}`: expected a script that the daemon's configuration lists");
         Err(UserError::new(&codes::MODEL_UNKNOWN, message))
@@ -517,7 +517,7 @@ fn check_share(caller: &Caller, spec: &JobSpec) -> Result<(), UserError> {
 }
 
 fn display_path(path: &Path) -> String {
-    display::shortened(&path.to_string_lossy(), SHOWN_CHARS_MAX)
+    display::shorten(&path.to_string_lossy(), SHOWN_CHARS_MAX)
 }
 
 /// Formats the names in `table` that a tenant may use, for an error message.
@@ -541,7 +541,7 @@ fn safe_components(path: &Path) -> Option<Vec<&str>> {
 }
 
 /// Returns a caller's upload service, which enforces its tenant's upload quota.
-pub fn uploads(files: DaemonFiles, serve: LiveConfig, caller: &Caller) -> Arc<dyn Uploads> {
+pub fn uploads_for_caller(files: DaemonFiles, serve: LiveConfig, caller: &Caller) -> Arc<dyn Uploads> {
     Arc::new(TenantUploads {
         files,
         serve,
@@ -695,7 +695,7 @@ fn write_archive(inputs: &[InputSpec], out: ChannelWriter) -> io::Result<()> {
     }
     unsent.retain(|file| file.reason != SkipReason::OwnOutput);
     if !unsent.is_empty() {
-        let files = display::counted(unsent.len() as u64, "file");
+        let files = display::count_with_noun(unsent.len() as u64, "file");
         notices::notice(&format!("not uploaded: {files} that no job could read"));
     }
     let mut archive = tar::Builder::new(BufWriter::with_capacity(CHUNK_BYTES, out));

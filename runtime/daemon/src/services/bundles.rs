@@ -187,7 +187,7 @@ impl PushedBundles {
     }
 
     /// Returns the active version of each of a tenant's bundles, skipping unreadable ones.
-    pub async fn in_use(&self, tenant: &TenantId) -> Result<Vec<Bundle>, UserError> {
+    pub async fn active_bundles(&self, tenant: &TenantId) -> Result<Vec<Bundle>, UserError> {
         let known = self.0.records(Some(tenant)).await?;
         let mut places = Vec::new();
         let names: Vec<&str> = tenant_records(&known, tenant).map(|(name, _)| name).collect();
@@ -202,7 +202,7 @@ impl PushedBundles {
     }
 
     /// Returns the bundles whose records cannot be read, as `TENANT/NAME`.
-    pub fn damaged(&self) -> Vec<String> {
+    pub fn damaged_names(&self) -> Vec<String> {
         self.0.damaged().iter().cloned().collect()
     }
 
@@ -351,7 +351,7 @@ impl TenantBundles {
     }
 
     /// Returns the directories of the operator's bundles that the caller can see, by name.
-    fn configured(&self) -> BTreeMap<String, PathBuf> {
+    fn configured_bundles(&self) -> BTreeMap<String, PathBuf> {
         let serve = self.shared.serve.now();
         let tenant = self.caller.tenant.as_ref();
         let bundles = serve.bundles.iter();
@@ -364,7 +364,7 @@ impl TenantBundles {
     /// Rejects a push if a configured or built-in bundle has the name, or if the tenant has reached its bundle limit.
     async fn check_can_push(&self, name: &str) -> Result<(), UserError> {
         let refused = |message: String| Err(UserError::new(&codes::BUNDLE_INVALID, message));
-        if self.configured().contains_key(name) {
+        if self.configured_bundles().contains_key(name) {
             return refused(format!(
                 "the name `{name}` is taken by a bundle that the operator has configured: choose another name"
             ));
@@ -497,7 +497,7 @@ impl BundleControl for TenantBundles {
     fn list(&self) -> PortFuture<'_, Vec<BundleRow>> {
         Box::pin(async move {
             let known = self.shared.records(Some(&self.tenant)).await?;
-            let configured = self.configured();
+            let configured = self.configured_bundles();
             let listed = configured.keys().map(|name| BundleRow {
                 name: name.clone(),
                 version: None,
@@ -519,7 +519,7 @@ impl BundleControl for TenantBundles {
 
     fn show(&self, name: String) -> PortFuture<'_, Bundle> {
         Box::pin(async move {
-            let place = match self.configured().remove(&name) {
+            let place = match self.configured_bundles().remove(&name) {
                 None => self.shared.local_path(&self.tenant, &name).await?,
                 listed => listed,
             };

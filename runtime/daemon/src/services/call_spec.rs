@@ -39,7 +39,7 @@ pub(super) const USER_ALIAS: &str = "user-alias";
 
 /// Returns the name under which a call's end user is stored. A name that is invalid for a job, for example because it
 /// is too long, is hashed.
-pub(super) fn stored_user(user: &str) -> String {
+pub(super) fn stored_user_name(user: &str) -> String {
     match check_label("user", user) {
         Ok(()) => user.to_owned(),
         Err(_) => Digest::of(user.as_bytes()).to_string(),

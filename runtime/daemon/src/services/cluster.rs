@@ -153,7 +153,7 @@ impl Cluster {
     }
 
     /// Returns the coordinator for background work, which retries until an outage ends.
-    pub fn patient(&self) -> &Arc<dyn Coordinator> {
+    pub fn retrying_coordinator(&self) -> &Arc<dyn Coordinator> {
         &self.0.patient
     }
 
@@ -163,7 +163,7 @@ impl Cluster {
     }
 
     /// Subscribes to the result of each successful poll. A single daemon polls only on [`Self::poll_now`].
-    pub fn polls(&self) -> watch::Receiver<Arc<ClusterPollResult>> {
+    pub fn subscribe_to_polls(&self) -> watch::Receiver<Arc<ClusterPollResult>> {
         self.0.polls.subscribe()
     }
 
@@ -307,7 +307,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Returns the error for a command that requires a cluster.
-pub fn no_cluster() -> UserError {
+pub fn no_cluster_error() -> UserError {
     let message =
         "this node does not belong to a cluster: the command needs daemons that were started with `--store`";
     UserError::new(&codes::USAGE, message)

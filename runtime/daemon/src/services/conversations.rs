@@ -106,11 +106,11 @@ impl ConversationService {
                 sleep(TICK).await;
             }
         };
-        futures::future::join(sweeping, self.supervise()).await;
+        futures::future::join(sweeping, self.supervise_drivers()).await;
     }
 
     /// Runs one driver for each conversation that has pending wakes.
-    async fn supervise(self: &Arc<Self>) {
+    async fn supervise_drivers(self: &Arc<Self>) {
         let mut woken = self.wake_receiver.lock().await;
         let mut active: HashMap<ConversationAddress, BTreeSet<String>> = HashMap::new();
         let mut drivers = JoinSet::new();
@@ -173,7 +173,7 @@ impl ConversationService {
 
     /// Stores a wake and returns its row name. The name includes `seq`, so that a driver that has not yet
     /// seen entry `seq` cannot remove the wake.
-    async fn schedule(
+    async fn schedule_wake(
         &self,
         address: &ConversationAddress,
         due: Timestamp,
@@ -187,14 +187,14 @@ impl ConversationService {
     /// Schedules a wake within a minute, in case this node fails between appending an entry and storing its wake.
     async fn schedule_fallback_wake(&self, address: &ConversationAddress) -> Result<(), StoreError> {
         let due = (self.logs.clock.now().0 + 30_000).next_multiple_of(30_000);
-        self.schedule(address, Timestamp(due), 0).await.map(drop)
+        self.schedule_wake(address, Timestamp(due), 0).await.map(drop)
     }
 
     /// Ensures that the entries up to `seq` are processed.
     async fn wake(&self, address: &ConversationAddress, seq: u64) -> Result<(), StoreError> {
         let grace = if self.cluster.is_shared() { GRACE_MS } else { 0 };
         let name = self
-            .schedule(address, Timestamp(self.logs.clock.now().0 + grace), seq)
+            .schedule_wake(address, Timestamp(self.logs.clock.now().0 + grace), seq)
             .await?;
         // If the queue is full, the leader's sweep finds the row.
         let _ = self.wake_sender.try_send((address.clone(), name));

@@ -22,7 +22,7 @@ use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::control::ControlStore;
 use anthill_contracts::ports::fleet::{
     DrainedNode, FleetControl, FleetNode, FleetQuestions, JoinToken, JoinTokenRequest, LinkState, PeerAnswer,
-    PeerCard, PeerEvents, PeerQuestion, ProviderNews, RevokedNode, RotatedAuthority,
+    PeerCard, PeerEvents, PeerQuestion, ProviderReport, RevokedNode, RotatedAuthority,
 };
 use anthill_contracts::ports::identity::{Caller, CallerRole};
 use anthill_contracts::ports::transport::Transport;
@@ -42,7 +42,7 @@ use crate::notices;
 use crate::services::health::{ReadinessCondition, Vitals};
 use crate::telemetry::peers::{self, PeerMetrics};
 
-pub use super::cluster::no_cluster;
+pub use super::cluster::no_cluster_error;
 
 mod cluster_fleet;
 mod enrollment;
@@ -184,11 +184,14 @@ impl FleetService {
             let failure = self
                 .exclusion_reason()
                 .map(|why| format!("the node cannot take part in its fleet: {why}"));
-            self.0.parts.vitals.report(ReadinessCondition::Fleet, failure);
+            self.0
+                .parts
+                .vitals
+                .report_condition(ReadinessCondition::Fleet, failure);
             if let Some(shared) = &self.0.parts.cluster_fleet {
                 let live = shared.live_nodes();
                 let address = self.0.state().linked.as_ref().map(|linked| {
-                    linked.links.set_live(&live);
+                    linked.links.set_live_nodes(&live);
                     linked.address.clone()
                 });
                 shared.publish(address).await;
@@ -209,7 +212,7 @@ impl FleetService {
             return Some(why.to_owned());
         }
         if let Some(links) = self.0.links() {
-            return links.exclusion().map(str::to_owned);
+            return links.exclusion_reason().map(str::to_owned);
         }
         let problem = self.0.state().problem.clone()?;
         if problem.code == &codes::SPEC_VALUE {
@@ -271,7 +274,7 @@ impl FleetService {
             transport: Arc::new(FleetTransport(Arc::downgrade(&self.0))),
             signatures: Arc::new(credentials.clone()),
         });
-        let mut cards = knowledge.card();
+        let mut cards = knowledge.subscribe_card();
         // Fails only if the knowledge actor has stopped, which also ends this incarnation.
         let _ = cards.wait_for(|card| card.node != 0).await;
     }
@@ -284,7 +287,7 @@ impl FleetService {
             ..
         } = contents;
         let parts = &self.0.parts;
-        let mut cards = parts.knowledge.card();
+        let mut cards = parts.knowledge.subscribe_card();
         let card = cards.borrow_and_update().clone();
         if card.node != credentials.node() {
             let message = format!(
@@ -327,7 +330,7 @@ impl FleetService {
         parts.models.enter_fleet(arguments.card.node);
         let links = Links::start(arguments);
         if let Some(shared) = &parts.cluster_fleet {
-            links.set_live(&shared.live_nodes());
+            links.set_live_nodes(&shared.live_nodes());
         }
         let telling = parts.spawn_link_tasks(&links, cards);
         state.linked = Some(ActiveLinks {
@@ -366,7 +369,7 @@ impl FleetService {
         let Some(links) = self.0.links() else {
             return self.stored_nodes().await;
         };
-        let lags = self.0.parts.knowledge.lags();
+        let lags = self.0.parts.knowledge.peer_lags();
         let mut nodes = links.nodes();
         for node in &mut nodes {
             // The lag of a disconnected node is unknown.
@@ -388,7 +391,7 @@ impl FleetService {
             let credentials = Credentials::open(folder, Arc::clone(clock))?;
             credentials
                 .map(|known| nodes_without_links(&known, &why))
-                .ok_or_else(no_fleet)
+                .ok_or_else(no_fleet_error)
         });
         reading
             .await
@@ -420,7 +423,7 @@ impl FleetParts {
             }
             None => match Credentials::open(&self.folder, Arc::clone(&self.clock))? {
                 Some(credentials) => (credentials, true),
-                None if lacks_certificate(&self.folder) => return Err(unfinished_join(&self.folder)),
+                None if lacks_certificate(&self.folder) => return Err(unfinished_join_error(&self.folder)),
                 None => return Ok(None),
             },
         };
@@ -493,7 +496,7 @@ async fn record_peer_metrics(links: Links, knowledge: KnowledgeHandle) {
     let _shown = PeerMetricsGuard;
     loop {
         rounds.tick().await;
-        let lags = knowledge.lags();
+        let lags = knowledge.peer_lags();
         let mut others = links.nodes();
         others.retain(|node| matches!(node.state, LinkState::Up | LinkState::Down));
         let measured = others.iter().map(|node| PeerMetrics {
@@ -587,7 +590,7 @@ impl PeerEvents for EventRouter {
         }
     }
 
-    fn provider_news(&self, from: u64, news: Vec<ProviderNews>) {
+    fn provider_news(&self, from: u64, news: Vec<ProviderReport>) {
         self.models.apply_peer_update(from, news);
     }
 }
@@ -669,7 +672,7 @@ impl FleetControl for CallerFleet {
         let trail = &*self.fleet.0.parts.audit_log;
         Box::pin(async move {
             if self.cluster_fleet()?.is_some() {
-                return Err(unneeded_in_cluster());
+                return Err(unneeded_in_cluster_error());
             }
             self.members().await?.create_token(request, trail).await
         })
@@ -689,7 +692,7 @@ impl FleetControl for CallerFleet {
 
     fn drain(&self, node: Option<String>) -> BoxFuture<'_, Result<DrainedNode, UserError>> {
         Box::pin(async move {
-            let shared = self.cluster_fleet()?.ok_or_else(no_cluster)?;
+            let shared = self.cluster_fleet()?.ok_or_else(no_cluster_error)?;
             let listed = self.fleet.nodes().await?;
             shared.drain(&self.caller, node.as_deref(), &listed).await
         })
@@ -698,7 +701,7 @@ impl FleetControl for CallerFleet {
     fn rotate_authority(&self) -> BoxFuture<'_, Result<RotatedAuthority, UserError>> {
         Box::pin(async move {
             self.cluster_fleet()?
-                .ok_or_else(no_cluster)?
+                .ok_or_else(no_cluster_error)?
                 .rotate(&self.caller)
                 .await
         })
@@ -738,7 +741,7 @@ pub fn nodes_without_links(credentials: &Credentials, why: &str) -> Vec<FleetNod
 }
 
 /// Returns the error for a node that has a key but no certificate.
-fn unfinished_join(folder: &Path) -> UserError {
+fn unfinished_join_error(folder: &Path) -> UserError {
     let message = format!(
         "`{0}/node.pem` is missing, because `anthill node join` has not succeeded or the file was lost; join again, or rename \
          `{0}` to run without a fleet",
@@ -748,14 +751,14 @@ fn unfinished_join(folder: &Path) -> UserError {
 }
 
 /// Returns the error for a fleet command that is unnecessary in a cluster.
-pub fn unneeded_in_cluster() -> UserError {
+pub fn unneeded_in_cluster_error() -> UserError {
     let message = "a cluster creates its own authority and needs no tokens: a node joins when it is started with `anthill serve \
                    --store URL`, or with ANTHILL_STORE set";
     UserError::new(&codes::USAGE, message)
 }
 
 /// Returns the error for a node that belongs to no fleet.
-pub fn no_fleet() -> UserError {
+pub fn no_fleet_error() -> UserError {
     UserError::new(&codes::FLEET_NONE, "this node does not belong to a fleet")
 }
 

@@ -27,7 +27,7 @@ use anthill_contracts::ports::files::{FileFilter, FileKind, StoredFile};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::knowledge::KnowledgeStore;
 use anthill_contracts::ports::operations::{AuditEntry, Collection, CollectionRequest};
-use anthill_contracts::ports::store::{Scrub, StoreError};
+use anthill_contracts::ports::store::{ScrubDepth, StoreError};
 use anthill_knowledge::{KnowledgeHandle, ReceiptExpiry, collect_receipts};
 use anthill_programs::ProgramHost;
 use anthill_store::Engine;
@@ -224,7 +224,10 @@ impl Collector {
             let collected = collector.collect_and_resume(dry_run).await;
             collector.audit_collection(&caller, dry_run, collected).await
         };
-        let outcome = self.rounds.outcome(dry_run, request.round, collect).await?;
+        let outcome = self
+            .rounds
+            .wait_for_outcome(dry_run, request.round, collect)
+            .await?;
         Ok(outcome.unwrap_or_else(|round| Collection {
             round: Some(round),
             ..Collection::default()
@@ -245,7 +248,7 @@ impl Collector {
         let outcome = match &collected {
             Ok(gone) => format!(
                 "{} removed, {} of them before the end of their retention period",
-                display::counted(gone.jobs, "job"),
+                display::count_with_noun(gone.jobs, "job"),
                 gone.early
             ),
             Err(UserError { code, message }) if *code == &codes::QUOTAS_UNCHECKED => {
@@ -339,7 +342,7 @@ impl Collector {
         }
         if checked.is_err() {
             let verb = if dry_run { "would remove" } else { "removed" };
-            let jobs = display::counted(collection.jobs, "job");
+            let jobs = display::count_with_noun(collection.jobs, "job");
             let message =
                 format!("{verb} {jobs}, but cannot read the current sizes of jobs to check the disk quotas");
             return Err(UserError::new(&codes::QUOTAS_UNCHECKED, message));
@@ -352,11 +355,11 @@ impl Collector {
     async fn scrub_databases(&self, has_removed: bool) {
         let CollectorArguments { store, control, .. } = &self.arguments;
         let mut results = vec![
-            control.scrub(Scrub::Routine).await.map_err(UserError::from),
-            self.clear_knowledge(None, Scrub::Routine).await,
+            control.scrub(ScrubDepth::Routine).await.map_err(UserError::from),
+            self.clear_knowledge(None, ScrubDepth::Routine).await,
         ];
         if has_removed {
-            results.push(store.scrub(Scrub::Routine).await.map_err(UserError::from));
+            results.push(store.scrub(ScrubDepth::Routine).await.map_err(UserError::from));
         }
         for problem in results.into_iter().filter_map(Result::err) {
             warn!(%problem, "cannot clear a database file of removed data");
@@ -389,7 +392,12 @@ impl Collector {
     }
 
     /// Sets or releases a job's keep marker, which retains it regardless of its age.
-    pub async fn keep(&self, caller: &Caller, job_id: JobId, is_kept: bool) -> Result<(), UserError> {
+    pub async fn set_keep_marker(
+        &self,
+        caller: &Caller,
+        job_id: JobId,
+        is_kept: bool,
+    ) -> Result<(), UserError> {
         let CollectorArguments { jobs, control, .. } = &self.arguments;
         let _deciding = self.keep_lock.lock().await;
         let job = jobs.reads(caller).show(job_id).await?;
@@ -520,7 +528,7 @@ impl Collector {
         let programs = Arc::clone(&self.arguments.programs);
         let removing = run_blocking(move || {
             let unused = if dry_run {
-                programs.unused()
+                programs.unused_bundle_dirs()
             } else {
                 programs.remove_unused()
             };
@@ -580,7 +588,7 @@ impl Collector {
             jobs.extend(page.iter().map(|job| job.job_id));
         }
         for job_id in jobs.into_iter().chain(self.kept_jobs().await?) {
-            used.extend(self.uploads_of(job_id).await?);
+            used.extend(self.job_uploads(job_id).await?);
         }
         unused.retain(|upload| !used.contains(&upload.key));
         Ok(())
@@ -588,7 +596,7 @@ impl Collector {
 }
 
 /// Runs `work` with a collector on a data directory that no daemon is using.
-pub async fn offline<T>(
+pub async fn with_offline_collector<T>(
     config: &Config,
     work: impl AsyncFnOnce(&Collector) -> Result<T, UserError>,
 ) -> Result<T, UserError> {

@@ -170,13 +170,13 @@ impl ProbedComponent {
 
 impl VitalsState {
     /// Returns a description of the stall if the main loop has stopped, in which case the process counts as dead.
-    fn stall(&self, now: Duration) -> Option<String> {
+    fn stall_reason(&self, now: Duration) -> Option<String> {
         let age = now.saturating_sub(self.last_tick?);
         (age > TICK_AGE_MAX).then(|| format!("the main loop has been stalled for {} s", age.as_secs()))
     }
 
     /// Returns the reason why the node cannot use its cluster's database, if there is one.
-    fn outage(&self) -> Option<String> {
+    fn outage_reason(&self) -> Option<String> {
         let (cluster, database) = self.cluster.as_ref()?;
         if database.is_down() {
             return Some("the database is unavailable; the node continues when it is back".to_owned());
@@ -201,8 +201,8 @@ impl VitalsState {
         told.iter()
             .cloned()
             .chain(concerns)
-            .chain(self.outage())
-            .chain(self.stall(now))
+            .chain(self.outage_reason())
+            .chain(self.stall_reason(now))
             .chain(probes)
             .collect()
     }
@@ -235,7 +235,7 @@ impl Vitals {
     }
 
     /// Records that startup or recovery has finished.
-    pub fn opened(&self) {
+    pub fn set_running(&self) {
         self.state().phase = DaemonPhase::Running;
     }
 
@@ -246,7 +246,7 @@ impl Vitals {
 
     /// Records why a condition is not met, or clears it. Any caller may read the reason, so it must not contain paths
     /// or job IDs.
-    pub(crate) fn report(&self, condition: ReadinessCondition, failure: Option<String>) {
+    pub(crate) fn report_condition(&self, condition: ReadinessCondition, failure: Option<String>) {
         let concerns = &mut self.state().unmet_conditions;
         match failure {
             Some(why) => concerns.insert(condition, why),
@@ -265,7 +265,7 @@ impl Vitals {
     }
 
     /// Records that the process is stopping and accepts no new work.
-    pub fn draining(&self) {
+    pub fn set_stopping(&self) {
         self.state().phase = DaemonPhase::Stopping;
     }
 
@@ -291,21 +291,21 @@ impl Vitals {
         self.reset_probes(parts);
         self.state().node = Some(probed.node.clone());
         self.state().cluster.clone_from(&probed.cluster);
-        self.report(
+        self.report_condition(
             ReadinessCondition::Fleet,
             Some("the fleet credentials are being checked".to_owned()),
         );
         if let Some(local) = probed.local.clone() {
             let checking = "the store is being checked for damage".to_owned();
-            self.report(ReadinessCondition::Store, Some(checking));
-            tasks = tasks.with("integrity", (self.clone(), local), |(vitals, store)| {
+            self.report_condition(ReadinessCondition::Store, Some(checking));
+            tasks = tasks.task("integrity", (self.clone(), local), |(vitals, store)| {
                 integrity::watch(vitals, store)
             });
         }
         let probed = Arc::new(probed);
         for &part in parts {
             let with = (self.clone(), Arc::clone(&probed));
-            tasks = tasks.with(
+            tasks = tasks.task(
                 &format!("probe of {part:?}"),
                 with,
                 move |(vitals, probed)| async move {
@@ -332,8 +332,8 @@ impl Vitals {
     }
 
     /// Returns a description of the stall if the main loop has stopped, in which case the process counts as dead.
-    pub(crate) fn stall(&self) -> Option<String> {
-        self.state().stall(self.clock.mono())
+    pub(crate) fn stall_reason(&self) -> Option<String> {
+        self.state().stall_reason(self.clock.mono())
     }
 
     /// Returns the time since the main loop's last heartbeat, or zero if it is not monitored.

@@ -132,11 +132,11 @@ impl HoldServiceInner {
         self.sync_levels().await.map(drop)
     }
 
-    async fn hold(&self, request: HoldRequest, caller: &Caller) -> Result<Hold, UserError> {
+    async fn place_hold(&self, request: HoldRequest, caller: &Caller) -> Result<Hold, UserError> {
         let mut applied = self.applied.lock().await;
         loop {
             self.sync_holds(&mut applied).await?;
-            if let Some(hold) = self.try_hold(&request, caller, &mut applied).await? {
+            if let Some(hold) = self.try_place_hold(&request, caller, &mut applied).await? {
                 info!(scope = %hold.scope, by = caller.name, cuts_off = request.cuts_off, "placed a hold");
                 return Ok(hold);
             }
@@ -144,7 +144,7 @@ impl HoldServiceInner {
     }
 
     /// Places a hold, or returns `None` if its row has changed since it was applied.
-    async fn try_hold(
+    async fn try_place_hold(
         &self,
         request: &HoldRequest,
         caller: &Caller,
@@ -230,7 +230,7 @@ impl HoldServiceInner {
         let mut applied = self.applied.lock().await;
         loop {
             self.sync_holds(&mut applied).await?;
-            let hold = self.liftable(scope, caller)?;
+            let hold = self.find_liftable_hold(scope, caller)?;
             let name = row_name(hold.tenant.as_ref(), scope);
             let version = applied.get(&name).map_or(0, |stored| stored.version);
             let change = ControlChange::Remove(ControlSpace::Holds, name, version);
@@ -244,7 +244,7 @@ impl HoldServiceInner {
     }
 
     /// Returns the hold on a scope, if the caller may lift it.
-    fn liftable(&self, scope: &WorkScope, caller: &Caller) -> Result<Hold, UserError> {
+    fn find_liftable_hold(&self, scope: &WorkScope, caller: &Caller) -> Result<Hold, UserError> {
         let standing = self.holds.list();
         let known = standing
             .iter()
@@ -396,7 +396,7 @@ impl HoldControl for CallerHolds {
             self.prune_stale_holds().await;
             let shared = Arc::clone(&self.service.shared);
             let caller = self.caller.clone();
-            let holding = async move { Ok((shared.hold(request, &caller).await?, ready(()))) };
+            let holding = async move { Ok((shared.place_hold(request, &caller).await?, ready(()))) };
             let held = self.service.shared.jobs.run_detached(holding).await;
             if held.is_err() {
                 // Jobs may have paused on the hold before the failure rolled it back.

@@ -12,7 +12,7 @@ use anthill_contracts::ports::inspection::{
     CitedSource, DaemonActivity, Inspection, JobLease, ProviderStatus, SpendingReport,
 };
 use anthill_contracts::ports::services::PortFuture;
-use anthill_contracts::ports::sources::PLACE_BYTES_MAX;
+use anthill_contracts::ports::sources::QUOTE_RANGE_BYTES_MAX;
 use anthill_knowledge::KnowledgeHandle;
 use anthill_models::Registry;
 use anthill_supervisors::node::OpenSources;
@@ -145,7 +145,7 @@ impl Inspection for CallerReports {
             let length = cited
                 .end
                 .saturating_sub(from)
-                .min(CONTEXT_BYTES + PLACE_BYTES_MAX)
+                .min(CONTEXT_BYTES + QUOTE_RANGE_BYTES_MAX)
                 + CONTEXT_BYTES;
             let bytes = if let Some(text) = &cited.provenance.extracted {
                 let body = jobs.body(job_id, text.digest).await?;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use anthill_actors::metrics::refused_action;
+use anthill_actors::metrics::record_refused_action;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, NodeId, TenantId};
@@ -173,7 +173,7 @@ impl JobPermit {
         let end = watch.into_end().await;
         let rivalled = end
             .detail
-            .contains(Blocker::RIVAL_TABLE)
+            .contains(Blocker::TABLE_CONFLICT)
             .then(|| Arc::downgrade(&self.shared));
         // Boxed, so that these futures take no memory while the job runs.
         Box::pin(self.release(job_id, end)).await;
@@ -515,7 +515,7 @@ impl JobServiceInner {
         if caller.tenant.is_some()
             && !slots::leaves_enough_free(place.tenant_jobs, self.call_slots.available(JobSlotPool::All))
         {
-            refused_action(tenant, "quota");
+            record_refused_action(tenant, "quota");
             let message = format!(
                 "tenant `{tenant}` is making {} model calls, and {SLOTS_RESERVED}",
                 place.tenant_jobs - 1
@@ -532,8 +532,8 @@ impl JobServiceInner {
         let place = self.slots.take(JobSlotPool::All, tenant, most).map_err(|full| {
             let message = match full {
                 NoSlotReason::Tenant => {
-                    refused_action(tenant, "quota");
-                    return ownership::tenant_full(tenant, most);
+                    record_refused_action(tenant, "quota");
+                    return ownership::tenant_full_error(tenant, most);
                 }
                 NoSlotReason::Closed => "the node is stopping and accepts no new jobs".to_owned(),
                 NoSlotReason::Node => format!(
@@ -546,7 +546,7 @@ impl JobServiceInner {
         if caller.tenant.is_some()
             && !slots::leaves_enough_free(place.tenant_jobs, self.slots.available(JobSlotPool::All))
         {
-            refused_action(tenant, "quota");
+            record_refused_action(tenant, "quota");
             let message = format!(
                 "tenant `{tenant}` is running {} jobs, and {SLOTS_RESERVED}",
                 place.tenant_jobs - 1
@@ -559,5 +559,5 @@ impl JobServiceInner {
 
 /// Flattens a job's text to one line and truncates it to [`TEXT_CHARS_MAX`].
 fn truncate_text(text: &str) -> String {
-    line::shortened(text, TEXT_CHARS_MAX)
+    line::shorten(text, TEXT_CHARS_MAX)
 }

@@ -25,7 +25,7 @@ use anthill_contracts::ports::identity::{
 };
 use anthill_contracts::ports::operations::AuditEntry;
 use anthill_contracts::{codes, stored};
-use anthill_scheduling::key::{KeyParts, KeyText};
+use anthill_scheduling::key::{KeyCodec, KeyParts};
 use anthill_store::ControlDb;
 use futures::future::BoxFuture;
 use rustix::process::geteuid;
@@ -126,7 +126,7 @@ impl ApiKeyRecord {
         }
     }
 
-    fn row(&self, id: &str) -> KeyRow {
+    fn to_key_row(&self, id: &str) -> KeyRow {
         KeyRow {
             id: id.to_owned(),
             name: self.name.clone(),
@@ -232,13 +232,13 @@ impl Keys {
         let (text, id, record) = self.0.generate(request);
         // Write the file before storing the key: if the process is killed in between, its next start
         // generates another key.
-        let file = ControlDb::keep_admin_key(data_dir, &text)?;
+        let file = ControlDb::save_admin_key(data_dir, &text)?;
         self.0.add_key(&id, record, &Caller::owner()).await?;
         Ok(Some(file))
     }
 
     /// Returns the ids of unreadable keys, which are invalid.
-    pub fn damaged(&self) -> Vec<String> {
+    pub fn damaged_ids(&self) -> Vec<String> {
         self.0.damaged().keys().cloned().collect()
     }
 
@@ -292,7 +292,7 @@ impl KeysInner {
     }
 
     async fn authenticate_key(self: &Arc<Self>, text: &str) -> Result<Option<Caller>, UserError> {
-        let Ok(parts) = KeyText::parse(text) else {
+        let Ok(parts) = KeyCodec::parse(text) else {
             return Ok(None);
         };
         if let Some(caller) = self.authenticate_cached(&parts) {
@@ -351,13 +351,13 @@ impl KeysInner {
         if noted.is_none_or(|at| now.0.saturating_sub(at.0) >= USE_RECORD_INTERVAL_MS) {
             record.used_at = Some(now);
             drop(known);
-            self.spawn_store_use(parts.id.clone(), now);
+            self.spawn_record_use(parts.id.clone(), now);
         }
         Some(caller)
     }
 
     /// Records the time of a key's use in the background.
-    fn spawn_store_use(self: &Arc<Self>, id: String, at: Timestamp) {
+    fn spawn_record_use(self: &Arc<Self>, id: String, at: Timestamp) {
         let shared = Arc::clone(self);
         let mut notes = self.usage_tasks.lock().unwrap_or_else(PoisonError::into_inner);
         while notes.try_join_next().is_some() {}
@@ -365,13 +365,13 @@ impl KeysInner {
             if shared.peers.cluster().is_none() {
                 shared.refresh(&id).await;
             }
-            if let Err(problem) = shared.store_use(&id, at).await {
+            if let Err(problem) = shared.record_use(&id, at).await {
                 warn!(key_id = id, %problem, "cannot record the use of an API key");
             }
         });
     }
 
-    async fn store_use(&self, id: &str, at: Timestamp) -> Result<(), UserError> {
+    async fn record_use(&self, id: &str, at: Timestamp) -> Result<(), UserError> {
         let stored = self.store.get(ControlSpace::KeyUses, id.to_owned()).await?;
         if stored.as_ref().and_then(time_of_use) < Some(at) && self.cache().contains_key(id) {
             let row = ControlRow {
@@ -436,7 +436,7 @@ impl KeysInner {
     /// Generates a key without storing it. Returns its text, id and record.
     fn generate(&self, request: KeyRequest) -> (String, String, ApiKeyRecord) {
         let random = [boot::random(), boot::random()];
-        let (text, parts) = KeyText::generate(request.role == CallerRole::Admin, random);
+        let (text, parts) = KeyCodec::generate(request.role == CallerRole::Admin, random);
         let record = self.new_record(&parts, request);
         (text, parts.id, record)
     }
@@ -595,7 +595,7 @@ fn read_admin_key(file: &Path) -> Result<KeyParts, UserError> {
         let message = format!("`{}` (set by `{ADMIN_KEY_FILE_VAR}`): {why}", file.display());
         UserError::new(&codes::SPEC_VALUE, message)
     };
-    let parts = KeyText::parse(text.trim()).map_err(|error| refused(&error.to_string()))?;
+    let parts = KeyCodec::parse(text.trim()).map_err(|error| refused(&error.to_string()))?;
     if !parts.is_admin {
         return Err(refused(
             "expected an admin API key, as printed by `anthill key create NAME --role admin`",
@@ -679,7 +679,7 @@ impl KeyControl for CallerKeys {
         Box::pin(async move {
             self.require_admin()?;
             let (key, id, record) = self.keys.generate(self.validate(request)?);
-            let row = record.row(&id);
+            let row = record.to_key_row(&id);
             self.keys.add_key(&id, record, &self.caller).await?;
             Ok(NewKey { key, row })
         })
@@ -702,7 +702,7 @@ impl KeyControl for CallerKeys {
             let shown = known
                 .iter()
                 .filter(|(_, key)| key.is_visible_to(&self.caller) && !key.is_expired(now));
-            let mut rows: Vec<KeyRow> = shown.map(|(id, key)| key.row(id)).collect();
+            let mut rows: Vec<KeyRow> = shown.map(|(id, key)| key.to_key_row(id)).collect();
             rows.sort_by(|one, other| other.created_at.cmp(&one.created_at).then(one.id.cmp(&other.id)));
             Ok(rows)
         })
@@ -756,7 +756,7 @@ impl KeyControl for CallerKeys {
 /// because it would keep using its cached keys.
 pub async fn open_offline(config: &Config) -> Result<Arc<dyn KeyControl>, UserError> {
     let dir = &config.data.dir;
-    if let Ok(socket) = boot::socket_of(dir) {
+    if let Ok(socket) = boot::socket_path(dir) {
         let is_free = UnixStream::connect(socket).await.is_err_and(|error| {
             matches!(
                 error.kind(),

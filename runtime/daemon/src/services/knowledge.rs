@@ -27,7 +27,7 @@ use anthill_contracts::ports::knowledge::{KnowledgeError, KnowledgeStore};
 use anthill_contracts::ports::model::Models;
 use anthill_contracts::ports::services::{KnowledgeControl, KnowledgeReads};
 use anthill_contracts::ports::store::Store;
-use anthill_knowledge::{Builtin, KnowledgeHandle, KnowledgeReport, Params};
+use anthill_knowledge::{BuiltinSignal, KnowledgeHandle, KnowledgeReport, Params};
 use anthill_signals::base::KnowledgeInit;
 use control::CallerKnowledgeControl;
 use reads::CallerKnowledgeReads;
@@ -54,7 +54,7 @@ pub struct KnowledgeServiceArguments {
     /// The job store, for reporting a revocation's impact; `None` if no job has run yet.
     pub jobs: Option<Arc<dyn Store>>,
     /// The built-in signals.
-    pub builtins: Arc<[Builtin]>,
+    pub builtins: Arc<[BuiltinSignal]>,
     /// The tuning parameters of the knowledge base.
     pub params: Params,
     /// Groups that this node's tenants have joined.
@@ -201,15 +201,15 @@ impl KnowledgeServiceInner {
         let now = self.arguments.clock.now().0;
         let mut report = match live {
             Some(report) => report,
-            None => KnowledgeReport::open(&*self.arguments.store, self.open_options(now)).await?,
+            None => KnowledgeReport::open(&*self.arguments.store, self.knowledge_init(now)).await?,
         };
         if let Some(tenant) = tenant {
-            report.base.restrict(FactOrigin::tenant_number(tenant));
+            report.base.restrict_to_tenant(FactOrigin::tenant_number(tenant));
         }
         Ok(KnowledgeView { report, now })
     }
 
-    fn open_options(&self, now: u64) -> KnowledgeInit {
+    fn knowledge_init(&self, now: u64) -> KnowledgeInit {
         KnowledgeInit {
             builtins: self.arguments.builtins.to_vec(),
             params: self.arguments.params.clone(),

@@ -81,7 +81,7 @@ impl MaintenanceService {
             };
             database.extend(state.check().err().as_ref().map(ToString::to_string));
             database.extend(state.warnings());
-            if self.cluster.has_format(EVENT_FORMAT).await == Ok(false) {
+            if self.cluster.allows_format(EVENT_FORMAT).await == Ok(false) {
                 database.push(
                     "the upgrade is not finalized: when all nodes run this version, run `anthill node finalize`".to_owned(),
                 );
@@ -99,10 +99,10 @@ impl MaintenanceService {
                 period.as_str()
             ))
         });
-        let keys = self.keys.damaged().into_iter().map(|id| {
+        let keys = self.keys.damaged_ids().into_iter().map(|id| {
             format!("the record of the API key `{id}` is damaged, so the key is invalid: remove it with `anthill key revoke {id}`")
         });
-        let bundles = self.bundles.damaged().into_iter().map(|name| {
+        let bundles = self.bundles.damaged_names().into_iter().map(|name| {
             format!(
                 "the record of the pushed bundle `{name}` is damaged, so jobs cannot use it: push it again"
             )

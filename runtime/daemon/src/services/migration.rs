@@ -120,11 +120,11 @@ pub async fn migrate(
 
 async fn next_step(dir: &Path, database: &Database) -> Result<MigrationStep, UserError> {
     let note = NodeDirectory::note(dir)?.unwrap_or_default();
-    decide(&note, migration::target(database).await?)
+    decide_step(&note, migration::read_target(database).await?)
         .map_err(|why| UserError::new(&codes::DATABASE_UNUSABLE, why))
 }
 
-fn decide(note: &str, target: MigrationTarget) -> Result<MigrationStep, &'static str> {
+fn decide_step(note: &str, target: MigrationTarget) -> Result<MigrationStep, &'static str> {
     let own = note.strip_prefix(MOVING).or_else(|| note.strip_prefix(MOVED));
     match (target.origin, target.summary) {
         (Some(origin), Some(summary)) if own == Some(&origin) => {

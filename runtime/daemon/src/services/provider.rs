@@ -103,7 +103,7 @@ impl DaemonServices {
             control: self.jobs.control(caller),
             knowledge: self.knowledge.reads(caller),
             teaching: self.knowledge.control(self.knowledge_actor.clone(), caller),
-            uploads: admission::uploads(self.uploads.clone(), self.serve.clone(), caller),
+            uploads: admission::uploads_for_caller(self.uploads.clone(), self.serve.clone(), caller),
             bundles: Arc::clone(&rollouts) as _,
             rollouts,
             keys: self.keys.control(caller),

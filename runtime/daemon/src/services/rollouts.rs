@@ -158,7 +158,7 @@ impl Rollouts {
         }
     }
 
-    fn subject_of(&self, spec: &JobSpec) -> Option<RolloutSubject> {
+    fn subject_for_spec(&self, spec: &JobSpec) -> Option<RolloutSubject> {
         let Some(BundleRef::Folder(name)) = &spec.bundle else {
             return None;
         };
@@ -168,7 +168,7 @@ impl Rollouts {
         Some(self.subject(&spec.tenant, name, false))
     }
 
-    fn record(&self, subject: &RolloutSubject) -> Arc<RolloutRecord> {
+    fn cached_record(&self, subject: &RolloutSubject) -> Arc<RolloutRecord> {
         lock(&self.records)
             .get(subject)
             .map(|(_, record)| Arc::clone(record))
@@ -181,10 +181,10 @@ impl Rollouts {
         job_id: JobId,
         spec: &JobSpec,
     ) -> Result<(VersionAssignment, Option<VersionAssignment>), UserError> {
-        let Some(subject) = self.subject_of(spec) else {
+        let Some(subject) = self.subject_for_spec(spec) else {
             return Ok(Default::default());
         };
-        let mut record = self.record(&subject);
+        let mut record = self.cached_record(&subject);
         let mut stable = VersionAssignment::default();
         if let Some(tenant) = &subject.tenant {
             let Some(versions) = self.deps.bundles.versions(tenant, &subject.name).await? else {
@@ -248,7 +248,7 @@ impl Rollouts {
     /// Promotes a pushed candidate that has passed every stage. Ends the rollout if the bundle's versions
     /// have changed since it started.
     async fn reconcile(&self, subject: &RolloutSubject) -> Result<Arc<RolloutRecord>, UserError> {
-        let record = self.record(subject);
+        let record = self.cached_record(subject);
         let Some((tenant, course)) = subject.tenant.as_ref().zip(record.active()) else {
             return Ok(record);
         };
@@ -277,7 +277,7 @@ impl Rollouts {
             return Ok(record);
         };
         let rollout_id = course.rollout.rollout_id;
-        self.change(subject, None, |record| {
+        self.update_record(subject, None, |record| {
             if let Some(course) = record
                 .course
                 .as_mut()
@@ -291,7 +291,7 @@ impl Rollouts {
     }
 
     /// Changes a row durably. Writes an audit log entry if a caller requested the change or a rollout ends.
-    async fn change(
+    async fn update_record(
         &self,
         subject: &RolloutSubject,
         asked: Option<(&Caller, &str)>,

@@ -23,12 +23,12 @@ pub(super) async fn with_prefix(
     space: ControlSpace,
     prefix: &str,
 ) -> Result<Vec<ControlRow>, StoreError> {
-    in_pages(control, space, prefix, PAGE_ROWS).await
+    with_prefix_paged(control, space, prefix, PAGE_ROWS).await
 }
 
 /// Like [`with_prefix`], but with a custom page size. The last page reads rows beyond the prefix, so small
 /// pages waste less.
-pub(super) async fn in_pages(
+pub(super) async fn with_prefix_paged(
     control: &dyn ControlStore,
     space: ControlSpace,
     prefix: &str,

@@ -59,7 +59,7 @@ pub fn differing_keys(cards: &BTreeMap<NodeId, NodeCard>) -> Vec<String> {
 }
 
 /// Describes the differences between nodes, with the remedy, if there are any.
-pub fn warning(cards: &BTreeMap<NodeId, NodeCard>) -> Option<String> {
+pub fn drift_warning(cards: &BTreeMap<NodeId, NodeCard>) -> Option<String> {
     let keys = differing_keys(cards);
     let is_differing = |(key, _): &(&String, &Digest)| keys.contains(key);
     let mut groups: BTreeMap<Vec<_>, Vec<&str>> = BTreeMap::new();
@@ -83,7 +83,7 @@ pub fn warning(cards: &BTreeMap<NodeId, NodeCard>) -> Option<String> {
 }
 
 /// Publishes this node's hashes in its card, and reports differences in the log and a gauge. Never returns.
-pub(crate) async fn watch(cluster: Cluster, own: watch::Receiver<SettingHashes>) {
+pub(crate) async fn watch_drift(cluster: Cluster, own: watch::Receiver<SettingHashes>) {
     let mut reported = None;
     loop {
         let hashes = own.borrow().clone();
@@ -93,7 +93,7 @@ pub(crate) async fn watch(cluster: Cluster, own: watch::Receiver<SettingHashes>)
         }
         let cards = cluster.cards();
         gauge!(SETTINGS_DIFFERING).set(u32::try_from(differing_keys(&cards).len()).unwrap_or(u32::MAX));
-        let found = warning(&cards);
+        let found = drift_warning(&cards);
         if let Some(problem) = found.as_ref().filter(|_| found != reported) {
             warn!(problem, "the nodes of the cluster have different settings");
         }

@@ -27,7 +27,7 @@ impl WebhookSecrets {
         let vault = Arc::clone(vault);
         let named = named.to_vec();
         let key = move |of: &SecretRef| {
-            key_of(&vault.value(of)?, form).ok_or_else(|| {
+            parse_key(&vault.value(of)?, form).ok_or_else(|| {
                 format!("invalid secret at `{of}`: expected `whsec_` and at least 24 bytes in Base64, such as from `openssl rand -base64 32`")
             })
         };
@@ -91,7 +91,7 @@ impl WebhookSecrets {
     }
 }
 
-fn key_of(secret: &str, form: SignatureForm) -> Option<Key> {
+fn parse_key(secret: &str, form: SignatureForm) -> Option<Key> {
     let bytes = match form {
         SignatureForm::Github => secret.as_bytes().to_vec(),
         SignatureForm::Standard => {

@@ -100,7 +100,7 @@ impl TenantReads for CallerTenantReads {
                 cluster,
                 ..
             } = &self.service;
-            let mut active = activity::local(jobs, scheduler);
+            let mut active = activity::local_activity(jobs, scheduler);
             if cluster.is_shared() {
                 let owned = cluster.coordinator().owned().await?.into_iter();
                 let owners = owned

@@ -114,7 +114,7 @@ impl TraceExportHandle {
             },
             clock: Arc::clone(clock),
             content: traces.content,
-            resource: resource(&traces.options),
+            resource: build_resource(&traces.options),
             sampler: traces.options.sampler,
             is_rejected: false,
             shutdown: told,
@@ -196,7 +196,7 @@ impl TraceExporter {
         while let Ok(is_last) = self.wait(is_quiet).await {
             // No append is in flight on a store that is about to close.
             let on_its_way = if is_last { Duration::ZERO } else { APPEND_TIME_MAX };
-            let sent_until = before(self.clock.now(), on_its_way);
+            let sent_until = time_before(self.clock.now(), on_its_way);
             let grown = self.store.take_appends();
             is_quiet = grown.is_empty();
             if self.export(grown, sent_until).await.is_err() {
@@ -221,7 +221,7 @@ impl TraceExporter {
         let noted = row.ok().flatten().map(|row| <[u8; 8]>::try_from(row.value));
         if let Some(Ok(noted)) = noted {
             let noted = Timestamp(u64::from_be_bytes(noted));
-            self.sent_until = noted.clamp(before(started, LOOKBACK_MAX), started);
+            self.sent_until = noted.clamp(time_before(started, LOOKBACK_MAX), started);
         }
         self.save_cursor().await;
         self.store.start_change_feed(self.sent_until).await
@@ -371,7 +371,7 @@ impl TraceExporter {
             return Ok(());
         }
         let count = spans.len() as u64;
-        let batch = request(self.resource.clone(), spans).encode_to_vec();
+        let batch = build_request(self.resource.clone(), spans).encode_to_vec();
         self.send_batch(batch, count).await
     }
 
@@ -442,7 +442,7 @@ fn report_delay(address: &str, why: &str) {
 }
 
 /// Returns the OTLP resource that describes this process. The environment's attributes override the defaults.
-fn resource(options: &ExportOptions) -> Resource {
+fn build_resource(options: &ExportOptions) -> Resource {
     let defaults = [
         ("service.name", "anthill"),
         ("service.version", env!("CARGO_PKG_VERSION")),
@@ -452,14 +452,14 @@ fn resource(options: &ExportOptions) -> Resource {
     Resource {
         attributes: attributes
             .into_iter()
-            .map(|(key, value)| spans::text(key, value))
+            .map(|(key, value)| spans::string_attribute(key, value))
             .collect(),
         ..Resource::default()
     }
 }
 
 /// Builds an export request with these spans.
-fn request(resource: Resource, spans: Vec<Span>) -> ExportTraceServiceRequest {
+fn build_request(resource: Resource, spans: Vec<Span>) -> ExportTraceServiceRequest {
     let version = env!("CARGO_PKG_VERSION");
     let spans = ScopeSpans {
         scope: Some(InstrumentationScope {
@@ -481,7 +481,7 @@ fn request(resource: Resource, spans: Vec<Span>) -> ExportTraceServiceRequest {
 }
 
 /// Subtracts `time` from `at`, saturating at zero.
-fn before(at: Timestamp, time: Duration) -> Timestamp {
+fn time_before(at: Timestamp, time: Duration) -> Timestamp {
     let time = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     Timestamp(at.0.saturating_sub(time))
 }

@@ -90,12 +90,12 @@ impl WebhookService {
     pub(crate) async fn status(&self) -> Result<Vec<WebhookStatus>, StoreError> {
         let mut all = Vec::new();
         for (name, config) in &self.serve.now().webhooks {
-            let target = self.target(config).await;
+            let target = self.load_target(config).await;
             let (_, cursor) =
                 rows::load::<cursor::WebhookCursor>(&*self.control, ControlSpace::Webhooks, name).await?;
             all.push(WebhookStatus {
                 name: name.clone(),
-                retrying: sender::retries(&*self.control, name, 1000).await?.len() as u64,
+                retrying: sender::list_retries(&*self.control, name, 1000).await?.len() as u64,
                 problem: target.err().or(cursor.and_then(|cursor| cursor.problem)),
             });
         }

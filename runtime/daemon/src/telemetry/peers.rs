@@ -28,7 +28,7 @@ pub(crate) fn set(peers: Vec<PeerMetrics>) {
 }
 
 /// Renders the peers' series in Prometheus's text format.
-pub(super) fn page() -> String {
+pub(super) fn render_current() -> String {
     render(&PEERS.lock().unwrap_or_else(PoisonError::into_inner))
 }
 

@@ -131,9 +131,9 @@ impl MetricsServer {
     }
 
     /// Returns a renderer of the same metrics for the authenticated API.
-    pub(crate) fn page(&self, vitals: Vitals) -> MetricsRenderer {
+    pub(crate) fn renderer(&self, vitals: Vitals) -> MetricsRenderer {
         let metrics = self.metrics.clone();
-        Arc::new(move || page(&metrics, &vitals))
+        Arc::new(move || render_metrics(&metrics, &vitals))
     }
 }
 
@@ -196,7 +196,7 @@ async fn serve(listener: TcpListener, told: MetricsServerState) {
 /// Sends the watchdog heartbeat unless the main loop is stalled, and logs the start of a stall. Returns
 /// whether the loop is stalled.
 fn check_liveness(vitals: &Vitals, manager: &SystemdNotifier, stood_still: bool) -> bool {
-    let stall = vitals.stall();
+    let stall = vitals.stall_reason();
     match &stall {
         None => manager.ping_watchdog(),
         Some(why) if !stood_still => tracing::error!(why, "the daemon is unresponsive"),
@@ -229,8 +229,8 @@ fn respond(request: &Request<Incoming>, state: &MetricsServerState) -> Response<
         ("/metrics" | "/healthz" | "/readyz", method) if ![Method::GET, Method::HEAD].contains(method) => {
             (StatusCode::METHOD_NOT_ALLOWED, "use GET or HEAD\n".to_owned())
         }
-        ("/metrics", _) => (StatusCode::OK, page(&state.metrics, &state.vitals)),
-        ("/healthz", _) => probe_response(state.vitals.stall().as_slice(), "alive"),
+        ("/metrics", _) => (StatusCode::OK, render_metrics(&state.metrics, &state.vitals)),
+        ("/healthz", _) => probe_response(state.vitals.stall_reason().as_slice(), "alive"),
         ("/readyz", _) => probe_response(&state.vitals.unready_reasons(), "ready"),
         _ => {
             let text = "metrics are at /metrics, health is at /healthz and /readyz\n";
@@ -249,11 +249,11 @@ fn respond(request: &Request<Incoming>, state: &MetricsServerState) -> Response<
 }
 
 /// Renders the current metrics.
-fn page(metrics: &PrometheusHandle, vitals: &Vitals) -> String {
+fn render_metrics(metrics: &PrometheusHandle, vitals: &Vitals) -> String {
     metrics::sample_gauges(&vitals.unready_reasons(), vitals.loop_age());
     // The exporter supports only integer counters. Fractional ones are recorded as gauges, and relabelled as counters
     // here.
-    let recorded = metrics.render() + &super::peers::page();
+    let recorded = metrics.render() + &super::peers::render_current();
     [SPENT_DOLLARS, CPU_SECONDS].iter().fold(recorded, |page, name| {
         page.replacen(
             &format!("# TYPE {name} gauge\n"),

@@ -35,7 +35,7 @@ fn a_configured_log_filter_overrides_the_default() {
             log: named.map(str::to_owned),
             ..TelemetryConfig::default()
         };
-        let filter = filter_of(&config, DAEMON_LOG)
+        let filter = log_filter(&config, DAEMON_LOG)
             .expect("it is a filter")
             .to_string();
         assert!(filter.split(',').any(|part| part == expected), "{filter}");
@@ -74,9 +74,9 @@ fn health_is_served_from_startup_to_shutdown() {
         assert!(answer.ends_with(&format!("\r\n\r\n{text}\n")), "{answer}");
     };
     check("/readyz", "503", "the daemon is starting");
-    vitals.opened();
+    vitals.set_running();
     check("/readyz", "200", "ready");
-    vitals.draining();
+    vitals.set_stopping();
     check("/readyz", "503", "the daemon is stopping");
     check("/healthz", "200", "alive");
 }
@@ -178,7 +178,7 @@ fn page_for_many_tenants_is_small_and_fast() {
 #[test]
 fn log_filters_accept_released_crate_names() {
     let config = TelemetryConfig::default();
-    let filter = filter_of(
+    let filter = log_filter(
         &config,
         "warn,anthill_cluster::links=debug,anthill_policy=trace,anthill_tools=info",
     );

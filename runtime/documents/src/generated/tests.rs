@@ -5,8 +5,8 @@ use super::*;
 #[test]
 fn generated_paths_are_distinguished_from_their_neighbours() {
     let mut own = GeneratedPaths::default();
-    own.add_data("/work/.data".into());
-    own.add_received("/work/.data/uploads".into());
+    own.add_data_dir("/work/.data".into());
+    own.add_upload_dir("/work/.data/uploads".into());
     own.add_folder("/work/out".into());
     own.add_file("/work/out/brief.md".into());
     own.add_file("/work/notes/brief.md".into());

@@ -33,7 +33,7 @@ pub(super) fn spanned_chars(text: &str, start: usize) -> SpannedChars {
         .collect()
 }
 
-fn text_of(letters: &[(char, TextRange)]) -> String {
+fn collect_text(letters: &[(char, TextRange)]) -> String {
     letters.iter().map(|(letter, _)| *letter).collect()
 }
 
@@ -53,7 +53,7 @@ impl FieldWriter {
         let Some(name) = self.name.take() else {
             return;
         };
-        let text = text_of(&name);
+        let text = collect_text(&name);
         if is_prose(&text) {
             self.write_prose(&name, page);
         } else if !is_blob(&text) {
@@ -82,7 +82,7 @@ impl FieldWriter {
     /// Writes a value as prose, as a short field, or as a placeholder if it is encoded data.
     pub(super) fn write_value(&mut self, value: &[(char, TextRange)], page: &mut PassageWriter) {
         page.work += value.len() as u64;
-        let text = text_of(value);
+        let text = collect_text(value);
         if is_blob(&text) {
             self.write_short(&blob_placeholder(&text, value[0].1.0), page);
         } else if is_prose(&text) {

@@ -95,7 +95,7 @@ pub(crate) fn is_header(first: &[String], second: &[String]) -> bool {
     let mut values = 0;
     for (column, upper) in first.iter().enumerate() {
         let lower = second.get(column).map_or("", String::as_str);
-        if is_free_text(upper) || (is_number(upper) && is_alike(upper, lower)) {
+        if is_free_text(upper) || (is_number(upper) && is_same_number_kind(upper, lower)) {
             values += 1;
         } else if !upper.is_empty() && !is_number(upper) && (is_number(lower) || is_free_text(lower)) {
             labels += 1;
@@ -116,7 +116,7 @@ fn is_free_text(cell: &str) -> bool {
 
 /// Whether `lower` is a number of the same kind as the number `upper`. A date above a number that is not a
 /// date does not count, because years and dates often label columns of amounts.
-fn is_alike(upper: &str, lower: &str) -> bool {
+fn is_same_number_kind(upper: &str, lower: &str) -> bool {
     is_number(lower) && (!is_date(upper) || is_date(lower))
 }
 

@@ -45,7 +45,7 @@ impl Headings {
 
     /// Returns the level of an underlined title. As in reStructuredText, levels follow the order in which styles first
     /// appear.
-    pub(super) fn level_of(&mut self, underline: Underline) -> usize {
+    pub(super) fn underline_level(&mut self, underline: Underline) -> usize {
         if !self.underlines.contains(&underline) {
             self.underlines.push(underline);
         }

@@ -178,7 +178,7 @@ impl MarkupReader<'_> {
     fn open(&mut self, name: &str, range: TextRange) {
         match ElementKind::from_name(name) {
             ElementKind::Inline => self.open_inline(name, range),
-            ElementKind::Break => self.line_break(range),
+            ElementKind::Break => self.write_line_break(range),
             ElementKind::RubyAnnotation => {}
             _ if self.is_inline_by_position(range.0) => self.open_inline(name, range),
             _ => self.handle_block_tag(range),
@@ -195,7 +195,7 @@ impl MarkupReader<'_> {
         }
     }
 
-    fn line_break(&mut self, range: TextRange) {
+    fn write_line_break(&mut self, range: TextRange) {
         if self.placement.is_preformatted {
             self.lines.push('\n', range, self.page);
         } else {

@@ -120,7 +120,7 @@ impl LineReader {
             page.end_block();
             self.overline = Some(character);
         } else if self.style == LineStyle::Document {
-            let level = page.headings.level_of(Underline {
+            let level = page.headings.underline_level(Underline {
                 character,
                 has_overline,
             });

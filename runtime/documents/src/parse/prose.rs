@@ -109,7 +109,7 @@ impl ProseBlock {
             Self::Drawn(table) => return table.read(lines, page),
             Self::ListTable(table) => return table.read(lines, page),
             Self::AsciiDocTable(table) => return table.read(lines, page),
-            Self::Literal(outer) => (end_of_indented(lines, *outer, page), 0),
+            Self::Literal(outer) => (indented_block_len(lines, *outer, page), 0),
             Self::Doctest => (count_until(&is_blank), 0),
             Self::Delimited(marker) => (count_until(&|line| line.trim_end() == &**marker), 1),
         };
@@ -136,7 +136,7 @@ fn indent(line: &str) -> usize {
 
 /// Returns the number of lines before the first non-blank line that is indented by at most `outer`, or `None`
 /// if there is no such line.
-fn end_of_indented(lines: &[Line<'_>], outer: usize, page: &PassageWriter) -> Option<usize> {
+fn indented_block_len(lines: &[Line<'_>], outer: usize, page: &PassageWriter) -> Option<usize> {
     lines.iter().position(|(start, line)| {
         let is_continued = *start == 0 && page.starts_mid_line;
         !(is_continued || is_blank(line) || indent(line) > outer)

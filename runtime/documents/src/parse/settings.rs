@@ -79,7 +79,7 @@ impl SettingsReader<'_> {
         self.page.work += line.len() as u64;
         match self.open.clone() {
             Some(OpenMultilineString::Indented(indent)) => {
-                if line.trim().is_empty() || indent_of(line) > indent {
+                if line.trim().is_empty() || indent_width(line) > indent {
                     return self.lines.push_str(line, start, self.page);
                 }
                 self.end_multiline();
@@ -106,7 +106,7 @@ impl SettingsReader<'_> {
                 self.parse_line(behind, at, next);
             }
         } else {
-            self.parse_entry(content, at, indent_of(line), next);
+            self.parse_entry(content, at, indent_width(line), next);
         }
     }
 
@@ -172,7 +172,7 @@ impl SettingsReader<'_> {
             self.fields.flush_name(self.page);
             let value_at = at + (rest.len() - value.len());
             self.fields.set_name(spanned_chars(
-                unquoted(name),
+                strip_quotes(name),
                 at + (name.len() - name.trim_start_matches(['"', '\'']).len()),
             ));
             self.parse_value(value, value_at, indent, next);
@@ -270,7 +270,7 @@ impl SettingsReader<'_> {
             || content.starts_with("- ")
             || content.starts_with('#')
             || self.split_entry(content).is_some();
-        !is_own && indent_of(next) > indent
+        !is_own && indent_width(next) > indent
     }
 
     fn start_multiline(&mut self, open: OpenMultilineString) {
@@ -305,11 +305,11 @@ impl SettingsReader<'_> {
     }
 }
 
-fn indent_of(line: &str) -> usize {
+fn indent_width(line: &str) -> usize {
     line.len() - line.trim_start().len()
 }
 
-fn unquoted(name: &str) -> &str {
+fn strip_quotes(name: &str) -> &str {
     name.trim_matches(['"', '\''])
 }
 

@@ -58,7 +58,7 @@ fn matches_exclude_surrounding_whitespace() {
     ] {
         let mut builder = RenderedBlockBuilder::default();
         builder.push_decoded("Ants walk home", (0, text.len()));
-        let rendering = builder.take(None).expect("it has words");
+        let rendering = builder.take_block(None).expect("it has words");
         let wanted = Quotation::new("Ants walk home").expect("it is long enough");
         let found = QuoteSearcher::new(text, vec![rendering])
             .find(&wanted, (0, text.len()))
@@ -167,7 +167,7 @@ fn too_short_or_long_quotations_are_rejected() {
 /// A picture that was written into a page between two words made a quotation of three words a megabyte long.
 #[test]
 fn matched_range_length_is_limited() {
-    let most = usize::try_from(PLACE_BYTES_MAX).expect("a few thousand bytes");
+    let most = usize::try_from(QUOTE_RANGE_BYTES_MAX).expect("a few thousand bytes");
     for (more, is_found) in [(0, true), (1, false)] {
         let markup = "<img src=\"\">".len() + "Ants walk home".len();
         let picture = format!("<img src=\"{}\">", "x".repeat(most - markup + more));

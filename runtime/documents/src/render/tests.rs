@@ -5,7 +5,7 @@ use super::*;
 fn render(text: &str) -> RenderedBlock {
     let mut builder = RenderedBlockBuilder::default();
     builder.push_str(text, 0);
-    builder.take(None).expect("the text holds a word")
+    builder.take_block(None).expect("the text holds a word")
 }
 
 #[test]
@@ -24,7 +24,7 @@ fn collapsing_whitespace_preserves_offsets() {
 fn rules_and_bullets_alone_render_nothing() {
     let mut builder = RenderedBlockBuilder::default();
     builder.push_str(" --- * --- ", 0);
-    assert_eq!(builder.take(None), None);
+    assert_eq!(builder.take_block(None), None);
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn range_includes_markers_of_fully_covered_spans() {
     builder.push_str(" here", 32);
     builder.mark_inline((0, 8));
     builder.mark_inline((18, 32));
-    let rendering = builder.take(None).expect("the text holds words");
+    let rendering = builder.take_block(None).expect("the text holds words");
     let range = |first, last| {
         let (start, end) = rendering.range_with_markup(first, last);
         &source[start..end]

@@ -37,7 +37,7 @@ fn dotfiles_are_excluded_and_gitignore_is_not_applied() {
     assert_eq!(files(&[input(dir.path())]), ["a/b.md", "ignored.md"]);
     let roots = InputRoots::open(&[input(dir.path())]).expect("the input exists");
     for path in [".env", ".git/config", "a/.hidden/b.md"] {
-        assert_eq!(roots.open_file(path).err(), Some(outside(path)));
+        assert_eq!(roots.open_file(path).err(), Some(outside_error(path)));
     }
 }
 
@@ -74,7 +74,7 @@ fn excluded_file_cannot_be_opened() {
     assert!(roots.open_file("open.txt").is_ok());
     assert_eq!(
         roots.open_file("keys/secret.txt").err(),
-        Some(outside("keys/secret.txt"))
+        Some(outside_error("keys/secret.txt"))
     );
 }
 
@@ -116,7 +116,10 @@ fn single_file_input_excludes_its_neighbours() {
     write(dir.path(), "other.txt", "text");
     let roots = InputRoots::open(&[input(&dir.path().join("mine.txt"))]).expect("the input exists");
     assert!(roots.open_file("mine.txt").is_ok());
-    assert_eq!(roots.open_file("other.txt").err(), Some(outside("other.txt")));
+    assert_eq!(
+        roots.open_file("other.txt").err(),
+        Some(outside_error("other.txt"))
+    );
 }
 
 #[test]
@@ -137,7 +140,7 @@ fn path_traversal_is_rejected() {
         "x\0y",
         &absolute,
     ] {
-        assert_eq!(roots.open_file(path).err(), Some(outside(path)), "{path:?}");
+        assert_eq!(roots.open_file(path).err(), Some(outside_error(path)), "{path:?}");
     }
     assert_eq!(
         roots.open_file("b.md").err(),
@@ -189,7 +192,7 @@ fn symlinks_are_reported_and_never_followed() {
         "real/loop/real/a.md",
         "dangling.md",
     ] {
-        assert_eq!(roots.open_file(path).err(), Some(outside(path)), "{path}");
+        assert_eq!(roots.open_file(path).err(), Some(outside_error(path)), "{path}");
     }
 }
 
@@ -227,7 +230,7 @@ fn input_replaced_by_a_symlink_is_rejected() {
     let roots = InputRoots::open(&[input(&dir.path().join("in"))]).expect("the input exists");
     fs::remove_dir_all(dir.path().join("in")).expect("it can be removed");
     std::os::unix::fs::symlink(dir.path().join("other"), dir.path().join("in")).expect("a link");
-    assert_eq!(roots.open_file("a.md").err(), Some(outside("a.md")));
+    assert_eq!(roots.open_file("a.md").err(), Some(outside_error("a.md")));
 }
 
 #[cfg(unix)]
@@ -362,10 +365,10 @@ fn a_mounted_volume_is_read_once_and_follows_updates() {
     let skipped = roots.walk().expect("it can be walked").skipped;
     for path in ["alias.md", "s.md", "map/env.md", "map/out", "map/sub/s.md"] {
         assert!(skipped.iter().any(|file| file.path == path), "{path}");
-        assert_eq!(roots.open_file(path).err(), Some(outside(path)));
+        assert_eq!(roots.open_file(path).err(), Some(outside_error(path)));
     }
     for path in ["map/out/s.md", "map/..data/a.md", "map/..1/a.md", "map/old/c.md"] {
-        assert_eq!(roots.open_file(path).err(), Some(outside(path)));
+        assert_eq!(roots.open_file(path).err(), Some(outside_error(path)));
     }
     write(dir.path(), "in/map/..2/a.md", "second");
     link("..2", "in/map/..next");

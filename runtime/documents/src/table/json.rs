@@ -5,17 +5,17 @@ use std::fmt;
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::table::{
-    Batches, Column, TableCell, TableFormat, TableHeader, TableRow, invalid,
+    BatchBuilder, Column, TableCell, TableFormat, TableHeader, TableRow, invalid_table,
 };
 use serde::Deserializer as _;
 use serde::de::{self, MapAccess, SeqAccess, Visitor};
 use serde_json::Deserializer;
 use serde_json::value::RawValue;
 
-use super::{COLUMNS_MAX, TableResult, too_wide};
+use super::{COLUMNS_MAX, TableResult, too_wide_error};
 
 pub(super) fn read(name: &str, text: &str) -> TableResult {
-    let malformed = |error| invalid(format!("invalid JSON: {error}"));
+    let malformed = |error| invalid_table(format!("invalid JSON: {error}"));
     let mut values = Deserializer::from_str(text).into_iter::<&RawValue>();
     let first: Vec<_> = values
         .by_ref()
@@ -29,7 +29,7 @@ pub(super) fn read(name: &str, text: &str) -> TableResult {
             read.map_err(|error| reader.error.take().unwrap_or_else(|| malformed(error)))?;
         }
         [_] if name.to_lowercase().rsplit('.').next() == Some("json") => {
-            return Err(invalid(
+            return Err(invalid_table(
                 "it is one JSON object: expected an array of objects, as pandas writes with `orient=\"records\"`, or one object on each line",
             ));
         }
@@ -53,7 +53,7 @@ struct JsonRowReader {
     columns: Vec<Column>,
     positions: BTreeMap<String, usize>,
     cells: Vec<TableCell>,
-    batches: Batches,
+    batches: BatchBuilder,
     /// The error that aborted deserialization.
     error: Option<UserError>,
 }
@@ -65,7 +65,7 @@ impl JsonRowReader {
         read.map_err(|_| {
             self.error
                 .take()
-                .unwrap_or_else(|| invalid(format!("row {number} is not a JSON object")))
+                .unwrap_or_else(|| invalid_table(format!("row {number} is not a JSON object")))
         })?;
         self.batches
             .push(&TableRow(number, std::mem::take(&mut self.cells)))
@@ -100,7 +100,7 @@ impl<'de> Visitor<'de> for &mut JsonRowReader {
                 self.columns.len() - 1
             });
             if position == COLUMNS_MAX {
-                return Err(self.stop(too_wide()));
+                return Err(self.stop(too_wide_error()));
             }
             self.cells
                 .resize(self.cells.len().max(position + 1), TableCell::Missing);

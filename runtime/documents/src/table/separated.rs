@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::table::{TableCell, TableFormat, TableRequest, invalid};
+use anthill_contracts::job::table::{TableCell, TableFormat, TableRequest, invalid_table};
 
-use super::{COLUMNS_MAX, TableResult, find_header, has_text, read_grid, too_wide};
+use super::{COLUMNS_MAX, TableResult, find_header, has_text, read_grid, too_wide_error};
 use crate::parse::delimited::{DELIMITERS, declared_delimiter, detect_delimiter};
 use crate::parse::header::SAMPLE_ROWS;
 
@@ -107,15 +107,15 @@ fn rows(text: &str, dialect: CsvDialect) -> impl Iterator<Item = Result<Vec<Tabl
             records = None;
             return Some(Err(error));
         }
-        Some(records.as_mut()?.next()?.map_err(invalid))
+        Some(records.as_mut()?.next()?.map_err(invalid_table))
     });
     checked.map(move |record| {
         let record = record?;
-        let start = usize::try_from(record.position().map_or(0, csv::Position::byte)).map_err(invalid)?;
+        let start = usize::try_from(record.position().map_or(0, csv::Position::byte)).map_err(invalid_table)?;
         let written = text[start..].trim_start_matches(['\r', '\n']);
         if dialect.has_quotes && !matches_source(&record, written) {
             let line = text[..text.len() - written.len()].lines().count() + 1;
-            return Err(invalid(format!("line {line} has an unbalanced quotation mark: enclose the cell in `\"`, and double each `\"` in it")));
+            return Err(invalid_table(format!("line {line} has an unbalanced quotation mark: enclose the cell in `\"`, and double each `\"` in it")));
         }
         Ok(record.iter().map(|cell| TableCell::Text(cell.to_owned())).collect())
     }).filter(has_text)
@@ -136,7 +136,7 @@ fn check_size(text: &str, dialect: CsvDialect) -> Result<(), UserError> {
                 may_quote = byte == dialect.separator;
                 cells += usize::from(may_quote);
                 if cells > COLUMNS_MAX {
-                    return Err(too_wide());
+                    return Err(too_wide_error());
                 }
             }
         }
@@ -144,7 +144,7 @@ fn check_size(text: &str, dialect: CsvDialect) -> Result<(), UserError> {
     if text.len() <= SCANNED_BYTES_MAX {
         return Ok(());
     }
-    Err(invalid(format!(
+    Err(invalid_table(format!(
         "the row `{}` exceeds {} MiB: shorten it, or close its quotation mark",
         format!("{text:.40}").escape_debug(),
         SCANNED_BYTES_MAX >> 20

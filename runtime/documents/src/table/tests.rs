@@ -208,7 +208,7 @@ fn column_limit_covers_every_row_and_ignores_quoted_separators() {
         ("t.csv", late),
         ("t.json", serde_json::json!([fields]).to_string()),
     ] {
-        assert_eq!(read(name, file, "text"), too_wide().message);
+        assert_eq!(read(name, file, "text"), too_wide_error().message);
     }
     assert_eq!(
         read("t.csv", format!("id,text\n1,\"\"\"{commas}\"\n"), "text"),

@@ -30,7 +30,10 @@ pub fn apply(root: &Path, base: &FileTree, changes: FileChanges) -> Result<usize
     let mut removed = BTreeSet::new();
     for (path, new) in changes {
         let untouched = |problem| ApplyPatchError::Untouched(format!("`{path}`{problem}"));
-        let current = match root.parent(&path).and_then(|(parent, name)| parent.read(name)) {
+        let current = match root
+            .open_parent(&path)
+            .and_then(|(parent, name)| parent.read(name))
+        {
             Ok(entry) => Some(entry),
             // The file does not exist, or the patch removes the file or directory that blocks its path.
             Err(error) if error.kind() == io::ErrorKind::NotFound || base.path_conflict(&path).is_some() => {
@@ -48,7 +51,7 @@ pub fn apply(root: &Path, base: &FileTree, changes: FileChanges) -> Result<usize
     let mut staged = Vec::new();
     let staging = planned.iter().try_for_each(|(path, current, entry)| {
         let mut stage = || {
-            check_empty(&root, path, &removed)?;
+            check_removable(&root, path, &removed)?;
             let temporary = format!(
                 "{}{TEMPORARY_PREFIX}-{}",
                 existing_parent(&root, path),
@@ -66,7 +69,7 @@ pub fn apply(root: &Path, base: &FileTree, changes: FileChanges) -> Result<usize
         for file in &staged {
             // Cleanup is best effort.
             let _ = root
-                .parent(&file.temporary)
+                .open_parent(&file.temporary)
                 .and_then(|(parent, name)| parent.unlink(name));
         }
         return Err(problem);
@@ -85,15 +88,18 @@ pub fn apply(root: &Path, base: &FileTree, changes: FileChanges) -> Result<usize
 }
 
 /// Fails if `path` is a directory that contains a file not in `removed`, such as an ignored one.
-fn check_empty(root: &DirectoryHandle, path: &str, removed: &BTreeSet<Arc<str>>) -> io::Result<()> {
-    let Ok(directory) = root.parent(path).and_then(|(parent, name)| parent.child(name)) else {
+fn check_removable(root: &DirectoryHandle, path: &str, removed: &BTreeSet<Arc<str>>) -> io::Result<()> {
+    let Ok(directory) = root
+        .open_parent(path)
+        .and_then(|(parent, name)| parent.open_child(name))
+    else {
         return Ok(());
     };
     for name in entry_names(&directory)? {
         let inner = format!("{path}/{name}");
         let prefix = format!("{inner}/");
         if removed.iter().any(|path| path.starts_with(&prefix)) {
-            check_empty(root, &inner, removed)?;
+            check_removable(root, &inner, removed)?;
         } else if !removed.contains(&*inner) {
             return Err(io::Error::other(format!(
                 "`{inner}` is in the way; remove it, and apply the patch again"
@@ -107,7 +113,7 @@ fn check_empty(root: &DirectoryHandle, path: &str, removed: &BTreeSet<Arc<str>>)
 fn existing_parent<'a>(root: &DirectoryHandle, path: &'a str) -> &'a str {
     let mut parents = path.rmatch_indices('/').map(|(slash, _)| &path[..=slash]);
     parents
-        .find(|parent| root.parent(&format!("{parent}.")).is_ok())
+        .find(|parent| root.open_parent(&format!("{parent}.")).is_ok())
         .unwrap_or_default()
 }
 
@@ -119,13 +125,13 @@ fn write_staged(
     current: Option<&Arc<TreeEntry>>,
     entry: &TreeEntry,
 ) -> io::Result<()> {
-    let (parent, name) = root.parent(temporary)?;
+    let (parent, name) = root.open_parent(temporary)?;
     parent.unlink(name)?;
     let Some(file) = parent.create(name, entry)? else {
         return Ok(());
     };
     if let Some(current) = current.filter(|current| current.kind != TreeEntryKind::Link) {
-        let (parent, name) = root.parent(path)?;
+        let (parent, name) = root.open_parent(path)?;
         let old = statat(&parent.0, name, AtFlags::SYMLINK_NOFOLLOW)?.st_mode & 0o777;
         let mode = match entry.kind {
             kind if kind == current.kind => old,
@@ -138,7 +144,7 @@ fn write_staged(
 }
 
 fn rename_into_place(root: &DirectoryHandle, file: &StagedFile<'_>) -> io::Result<()> {
-    let (from, temporary) = root.parent(&file.temporary)?;
+    let (from, temporary) = root.open_parent(&file.temporary)?;
     let (parent, name) = root.make_parent(file.path)?;
     renameat(&from.0, temporary, &parent.0, name)?;
     // Ignore errors: some file systems cannot sync a directory, and the rename has succeeded.

@@ -33,7 +33,7 @@ impl DirectoryHandle {
         )?))
     }
 
-    pub(super) fn child(&self, name: &str) -> io::Result<Self> {
+    pub(super) fn open_child(&self, name: &str) -> io::Result<Self> {
         Ok(Self(openat(
             &self.0,
             name,
@@ -43,14 +43,14 @@ impl DirectoryHandle {
     }
 
     /// Opens the parent directory of `path`, and returns it with the last component.
-    pub(super) fn parent<'a>(&self, path: &'a str) -> io::Result<(Self, &'a str)> {
-        self.descend(path, Self::child)
+    pub(super) fn open_parent<'a>(&self, path: &'a str) -> io::Result<(Self, &'a str)> {
+        self.descend(path, Self::open_child)
     }
 
-    /// Like [`Self::parent`], but creates missing directories.
+    /// Like [`Self::open_parent`], but creates missing directories.
     pub(super) fn make_parent<'a>(&self, path: &'a str) -> io::Result<(Self, &'a str)> {
         self.descend(path, |parent, name| {
-            parent.child(name).or_else(|_| {
+            parent.open_child(name).or_else(|_| {
                 // An overlay marks a removed directory with a whiteout device, and its replacement with the opaque
                 // attribute.
                 let was_removed = statat(&parent.0, name, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(|about| {
@@ -60,7 +60,7 @@ impl DirectoryHandle {
                     parent.unlink(name)?;
                 }
                 mkdirat(&parent.0, name, Mode::from_raw_mode(0o777))?;
-                let child = parent.child(name)?;
+                let child = parent.open_child(name)?;
                 if was_removed {
                     fsetxattr(&child.0, "user.overlay.opaque", b"y", XattrFlags::empty())?;
                 }
@@ -134,10 +134,10 @@ impl DirectoryHandle {
 
     /// Removes a file, and any parent directories that become empty.
     pub(super) fn remove(&self, path: &str) -> io::Result<()> {
-        let (parent, name) = self.parent(path)?;
+        let (parent, name) = self.open_parent(path)?;
         parent.unlink(name)?;
         for (end, _) in path.rmatch_indices('/') {
-            let (parent, name) = self.parent(&path[..end])?;
+            let (parent, name) = self.open_parent(&path[..end])?;
             if unlinkat(&parent.0, name, AtFlags::REMOVEDIR).is_err() {
                 break;
             }

@@ -14,7 +14,7 @@ use super::tree::{FileTree, TreeEntry};
 pub const IGNORE_FILE: &str = ".gitignore";
 
 /// Credentials, version control data and anthill's own directories.
-pub(super) const PRIVATE: [&str; 14] = [
+pub(super) const PRIVATE_NAMES: [&str; 14] = [
     ".git",
     ".hg",
     ".svn",
@@ -32,7 +32,7 @@ pub(super) const PRIVATE: [&str; 14] = [
 ];
 
 /// Dependencies and caches, which count as ignored even without a rule.
-const GENERATED: [&str; 7] = [
+const GENERATED_NAMES: [&str; 7] = [
     ".venv",
     "node_modules",
     "__pycache__",
@@ -62,7 +62,7 @@ impl IgnoreRules {
     /// Reads the rules that a directory inherits from its repository and the user's git configuration. If
     /// those rules ignore the directory itself, it is treated as a separate project and inherits none.
     pub fn inherited_by(directory: &Path) -> Self {
-        let Some(root) = repository(directory) else {
+        let Some(root) = repository_root(directory) else {
             return Self::default();
         };
         let named = |arguments: &[&str]| Some(root.join(git(root, arguments)?.trim_end_matches('\n')));
@@ -135,7 +135,7 @@ impl IgnoreRules {
     /// Whether an entry of the directory is ignored, given its path in the project.
     pub(super) fn ignores(&self, path: &str, is_directory: bool) -> bool {
         let name = path.rsplit('/').next().unwrap_or(path);
-        if self.ignores_all || is_private(name) || GENERATED.contains(&name) {
+        if self.ignores_all || is_private(name) || GENERATED_NAMES.contains(&name) {
             return true;
         }
         let path = [&self.project, path].concat();
@@ -175,12 +175,12 @@ impl IgnoreRules {
 
 /// Whether a file or directory with this name must be hidden from agents.
 pub(super) fn is_private(name: &str) -> bool {
-    PRIVATE.contains(&name) || name.starts_with(".env.") && name != ".env.example"
+    PRIVATE_NAMES.contains(&name) || name.starts_with(".env.") && name != ".env.example"
 }
 
 /// Returns the files that git tracks in a directory, and their parent directories.
 pub fn tracked_paths(directory: &Path) -> BTreeSet<String> {
-    let listing = repository(directory).and_then(|_| {
+    let listing = repository_root(directory).and_then(|_| {
         let listing = git(directory, &["ls-files", "-z", "--recurse-submodules"]);
         if listing.is_none() {
             tracing::warn!(directory = %directory.display(), "`git ls-files` failed, so tracked files that match an ignore rule stay out of the patch");
@@ -198,7 +198,7 @@ pub fn tracked_paths(directory: &Path) -> BTreeSet<String> {
     paths.into_iter().map(str::to_owned).collect()
 }
 
-fn repository(directory: &Path) -> Option<&Path> {
+fn repository_root(directory: &Path) -> Option<&Path> {
     directory.ancestors().find(|root| root.join(".git").exists())
 }
 

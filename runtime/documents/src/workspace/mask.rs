@@ -15,7 +15,7 @@ use rustix::fs::{Access, AtFlags, Timespec, Timestamps, UTIME_NOW, access, utime
 use rustix::process::{getegid, geteuid};
 
 use super::disk::DirectoryHandle;
-use super::ignored::{IGNORE_FILE, IgnoreRules, PRIVATE, is_private};
+use super::ignored::{IGNORE_FILE, IgnoreRules, PRIVATE_NAMES, is_private};
 use super::tree::{DEPTH_MAX, FileTree, TreeEntryKind};
 
 /// Directories in a project's root that hold its installed dependencies.
@@ -113,7 +113,7 @@ impl OverlayMask {
                 mask.visible.clear();
             }
             // Hide these in advance, because the user may create them while a command runs.
-            let private = PRIVATE
+            let private = PRIVATE_NAMES
                 .into_iter()
                 .chain([".env.local"])
                 .filter(|name| input.join(name).symlink_metadata().is_err());
@@ -271,7 +271,7 @@ impl OverlayMask {
         {
             let _ = self.input.join(&**path).metadata().and_then(|about| {
                 if input.read(path)? != *entry {
-                    let (parent, name) = DirectoryHandle::open(copy)?.parent(path)?;
+                    let (parent, name) = DirectoryHandle::open(copy)?.open_parent(path)?;
                     utimensat(&parent.0, name, &now, AtFlags::SYMLINK_NOFOLLOW)?;
                 } else if is_new {
                     let file = File::open(copy.join(&**path))?;
@@ -317,7 +317,7 @@ impl OverlayMask {
             .filter(|path| project.rules.would_ignore(&project.base, path))
         {
             // The parent directory may have been removed from the copy.
-            let _ = copy.parent(path).and_then(|(parent, name)| {
+            let _ = copy.open_parent(path).and_then(|(parent, name)| {
                 parent.create(name, &*DirectoryHandle::open(&self.input)?.read(path)?)
             });
         }

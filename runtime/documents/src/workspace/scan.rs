@@ -9,7 +9,7 @@ use rustix::fs::{AtFlags, Dir, FileType, statat};
 
 use super::disk::DirectoryHandle;
 use super::ignored::{IGNORE_FILE, IgnoreRules, is_private};
-use super::tree::{DEPTH_MAX, FileTree, check_totals, is_git};
+use super::tree::{DEPTH_MAX, FileTree, check_totals, is_git_dir_name};
 
 /// Minimum number of entries for a directory to be split between two threads.
 const PARALLEL_ENTRIES_MIN: usize = 32;
@@ -114,10 +114,13 @@ pub(super) fn recover_moved_files(
         .filter(|_| !gone.is_empty() && visited < MOVE_SEARCH_ENTRIES_MAX)
     {
         let inside = format!("{prefix}.");
-        let Ok((directory, _)) = root.parent(&inside) else {
+        let Ok((directory, _)) = root.open_parent(&inside) else {
             continue;
         };
-        for name in entry_names(&directory)?.iter().filter(|name| !is_git(name)) {
+        for name in entry_names(&directory)?
+            .iter()
+            .filter(|name| !is_git_dir_name(name))
+        {
             let path = format!("{prefix}{name}");
             let (kind, stamp) = stat_entry(&directory, name)?;
             visited += 1;
@@ -183,7 +186,7 @@ impl DirectoryScanner<'_> {
             return Err(format!("`{prefix}` is more than {DEPTH_MAX} directories deep"));
         }
         let mut names = entry_names(directory).map_err(|error| format!("`{prefix}`: {error}"))?;
-        names.retain(|name| !is_git(name));
+        names.retain(|name| !is_git_dir_name(name));
         names.sort_unstable();
         let own = names.iter().find(|name| *name == IGNORE_FILE);
         let own = own.and_then(|name| directory.read(name).ok());
@@ -251,7 +254,7 @@ impl DirectoryScanner<'_> {
         let entry = match (kind, known) {
             (FileType::Directory, _) => {
                 return self.scan_directory(
-                    &directory.child(name).map_err(failed)?,
+                    &directory.open_child(name).map_err(failed)?,
                     &format!("{path}/"),
                     rules,
                 );

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::AgentFailure;
-use anthill_contracts::job::artifact::body_of;
+use anthill_contracts::job::artifact::encode_body;
 use anthill_contracts::job::document::{
     DocumentKind, DocumentSlice, Encoding, Passage, SkipReason, SkippedFile,
 };
@@ -211,7 +211,7 @@ pub fn check_file(path: &str, bytes: usize) -> Result<(), String> {
 
 /// Whether a name could refer to `.git` on some file system. A file written there could be executed on the user's
 /// machine.
-pub fn is_git(name: &str) -> bool {
+pub fn is_git_dir_name(name: &str) -> bool {
     if !name.contains(['g', 'G']) {
         return false;
     }
@@ -236,7 +236,7 @@ pub fn encode(changes: &FileChanges) -> Option<Blob> {
         });
         (path, stored)
     });
-    (!changes.is_empty()).then(|| Blob::new(body_of(&files.collect::<BTreeMap<_, _>>())))
+    (!changes.is_empty()).then(|| Blob::new(encode_body(&files.collect::<BTreeMap<_, _>>())))
 }
 
 fn decode(blob: &Blob) -> Result<FileChanges, Box<dyn std::error::Error>> {

@@ -20,7 +20,7 @@ pub(super) fn response(delivery: &Delivery, output: &ModelOutput) -> Object {
             &output
                 .calls
                 .iter()
-                .map(crate::ToolUse::in_chat)
+                .map(crate::ToolUse::to_chat)
                 .collect::<Vec<_>>(),
         );
     }
@@ -50,7 +50,7 @@ fn emit(writer: &mut EventWriter<'_>, head: &Object, choices: &[Object]) {
     writer.events += &event("", &chunk.to_string());
 }
 
-pub(super) fn text(writer: &mut EventWriter<'_>, text: &str) {
+pub(super) fn emit_text(writer: &mut EventWriter<'_>, text: &str) {
     let delta = object! { "role" => writer.text.is_empty().then_some("assistant"), "content" => text }
         .without_nulls();
     emit(
@@ -60,7 +60,7 @@ pub(super) fn text(writer: &mut EventWriter<'_>, text: &str) {
     );
 }
 
-pub(super) fn end(writer: &mut EventWriter<'_>, response: &Object) {
+pub(super) fn emit_end(writer: &mut EventWriter<'_>, response: &Object) {
     let mut head = response.clone();
     let usage = head.remove("usage");
     for mut choice in response.list("choices") {
@@ -247,11 +247,11 @@ pub(super) fn assemble(gatherer: ResponseAssembler) -> Object {
     let choices = gatherer.parts.into_iter().map(|part| {
         let mut choice = Object::parse(&part.merged.to_string());
         let mut message =
-            object! { "role" => "assistant", "content" => () }.overlaid(&choice.object("delta"));
+            object! { "role" => "assistant", "content" => () }.with_overrides(&choice.object("delta"));
         let mut calls = message.list("tool_calls");
         for (place, call) in calls.iter_mut().enumerate() {
             call.remove("index");
-            *call = call_defaults(&id, place).overlaid(call);
+            *call = call_defaults(&id, place).with_overrides(call);
         }
         if !calls.is_empty() {
             message.set("tool_calls", &calls);

@@ -23,7 +23,7 @@ pub(super) fn response(delivery: &Delivery, output: &ModelOutput) -> Object {
         .filter(|text| !text.is_empty())
         .map(|text| object! { "type" => "text", "text" => text });
     let calls = output.calls.iter();
-    let calls = calls.map(|call| object! { "type" => "tool_use", "id" => call.id, "name" => call.name, "input" => ToolUse::input_of(&call.arguments) });
+    let calls = calls.map(|call| object! { "type" => "tool_use", "id" => call.id, "name" => call.name, "input" => ToolUse::arguments_object(&call.arguments) });
     let reason = match output.stop {
         StopReason::Length => "max_tokens",
         StopReason::Context => "model_context_window_exceeded",
@@ -39,18 +39,18 @@ pub(super) fn response(delivery: &Delivery, output: &ModelOutput) -> Object {
         "cache_creation_input_tokens" => tokens.cache_written,
         "output_tokens" => tokens.tokens_out,
     };
-    head(delivery).overlaid(&object! { "content" => texts.chain(calls).collect::<Vec<_>>(), "stop_reason" => reason, "usage" => usage,
+    head(delivery).with_overrides(&object! { "content" => texts.chain(calls).collect::<Vec<_>>(), "stop_reason" => reason, "usage" => usage,
         "stop_sequence" => output.stop_sequence.as_ref().filter(|_| output.calls.is_empty()) })
 }
 
-fn delta(writer: &mut EventWriter<'_>, index: usize, [kind, field]: [&str; 2], text: &str) {
+fn emit_delta(writer: &mut EventWriter<'_>, index: usize, [kind, field]: [&str; 2], text: &str) {
     writer.emit(
         "content_block_delta",
         &object! { "index" => index, "delta" => object! { "type" => kind, field => text } },
     );
 }
 
-pub(super) fn text(writer: &mut EventWriter<'_>, text: &str) {
+pub(super) fn emit_text(writer: &mut EventWriter<'_>, text: &str) {
     if writer.text.is_empty() {
         writer.emit(
             "message_start",
@@ -61,10 +61,10 @@ pub(super) fn text(writer: &mut EventWriter<'_>, text: &str) {
             &object! { "index" => 0, "content_block" => object! { "type" => "text", "text" => "" } },
         );
     }
-    delta(writer, 0, ["text_delta", "text"], text);
+    emit_delta(writer, 0, ["text_delta", "text"], text);
 }
 
-pub(super) fn end(writer: &mut EventWriter<'_>, message: &Object) {
+pub(super) fn emit_end(writer: &mut EventWriter<'_>, message: &Object) {
     if writer.text.is_empty() {
         let start = message.clone().with("content", &[(); 0]).with("stop_reason", &());
         writer.emit("message_start", &object! { "message" => start });
@@ -93,19 +93,19 @@ pub(super) fn end(writer: &mut EventWriter<'_>, message: &Object) {
         if writer.text.is_empty() {
             writer.emit(
                 "content_block_start",
-                &object! { "index" => index, "content_block" => block.overlaid(&start) },
+                &object! { "index" => index, "content_block" => block.with_overrides(&start) },
             );
         }
         for (names, text) in deltas {
             let rest = writer.take_unsent_text(&text);
             if !rest.is_empty() {
-                delta(writer, index, names, &rest);
+                emit_delta(writer, index, names, &rest);
             }
         }
         writer.emit("content_block_stop", &object! { "index" => index });
     }
     let stop = object! { "stop_reason" => message.get("stop_reason"), "stop_sequence" => message.get("stop_sequence") };
-    let stop = stop.overlaid(&object! { "stop_details" => message.get("stop_details") });
+    let stop = stop.with_overrides(&object! { "stop_details" => message.get("stop_details") });
     writer.emit(
         "message_delta",
         &object! { "delta" => stop, "usage" => message.get("usage") },
@@ -143,9 +143,12 @@ pub(super) fn push_event(gatherer: &mut ResponseAssembler, event: &Object) -> St
             StreamStage::Output
         }
         "message_delta" => {
-            let usage = gatherer.head.object("usage").overlaid(&event.object("usage"));
+            let usage = gatherer
+                .head
+                .object("usage")
+                .with_overrides(&event.object("usage"));
             gatherer.head = std::mem::take(&mut gatherer.head)
-                .overlaid(&event.object("delta"))
+                .with_overrides(&event.object("delta"))
                 .with("usage", &usage);
             StreamStage::End
         }
@@ -160,7 +163,9 @@ pub(super) fn assemble(gatherer: ResponseAssembler) -> Object {
         for (name, value) in part.merged.as_object().into_iter().flatten() {
             match (name.as_str(), value.as_str()) {
                 ("partial_json", Some("")) => {}
-                ("partial_json", Some(arguments)) => block.set("input", &ToolUse::input_of(arguments)),
+                ("partial_json", Some(arguments)) => {
+                    block.set("input", &ToolUse::arguments_object(arguments))
+                }
                 (_, Some(text)) => block.set(name, &(block.text(name) + text)),
                 (_, None) => block.set(name, value),
             }

@@ -6,30 +6,32 @@ use super::{EventWriter, ModelOutput, ResponseAssembler, StreamStage};
 use crate::json::{Object, is_empty, object};
 
 /// The fields that a response repeats from its request, with their defaults.
-const ECHOED: &str = r#"{"instructions":null,"previous_response_id":null,"tools":[],"tool_choice":"auto","truncation":"disabled",
+const ECHOED_FIELDS: &str = r#"{"instructions":null,"previous_response_id":null,"tools":[],"tool_choice":"auto","truncation":"disabled",
 "parallel_tool_calls":true,"top_p":1,"presence_penalty":0,"frequency_penalty":0,"top_logprobs":0,"temperature":1,"max_output_tokens":null,
 "max_tool_calls":null,"store":true,"background":false,"service_tier":"default","metadata":{},"safety_identifier":null,"prompt_cache_key":null}"#;
 
 /// Returns a response that has no output yet.
 fn head(request: &RawRequest) -> Object {
     let delivery = &request.delivery;
-    let fields = Object::parse(&request.fields).overlaid(&Object::parse(&delivery.labels));
-    let mut echoed = Object::parse(ECHOED);
+    let fields = Object::parse(&request.fields).with_overrides(&Object::parse(&delivery.labels));
+    let mut echoed = Object::parse(ECHOED_FIELDS);
     echoed.replace_values(|name, _| fields.get(name).map(ToOwned::to_owned));
     let tools = fields
         .list("tools")
         .into_iter()
         .map(|tool| match tool.text("type").as_str() {
-            "function" => object! { "description" => (), "parameters" => (), "strict" => () }.overlaid(&tool),
+            "function" => {
+                object! { "description" => (), "parameters" => (), "strict" => () }.with_overrides(&tool)
+            }
             _ => tool,
         });
     object! {
         "id" => delivery.id, "object" => "response", "created_at" => delivery.created, "completed_at" => (), "model" => delivery.model,
         "status" => "in_progress", "output" => [(); 0], "error" => (), "incomplete_details" => (), "usage" => (),
-        "text" => object! { "format" => object! { "type" => "text" } }.overlaid(&fields.object("text")),
-        "reasoning" => object! { "effort" => (), "summary" => () }.overlaid(&fields.object("reasoning")),
+        "text" => object! { "format" => object! { "type" => "text" } }.with_overrides(&fields.object("text")),
+        "reasoning" => object! { "effort" => (), "summary" => () }.with_overrides(&fields.object("reasoning")),
     }
-    .joined(echoed)
+    .concat(echoed)
     .with("tools", &tools.collect::<Vec<_>>())
 }
 
@@ -67,7 +69,7 @@ pub(super) fn response(request: &RawRequest, output: &ModelOutput) -> Object {
     let text = (!parts.is_empty()).then(|| message(request, status, &parts));
     let calls = output.calls.iter().enumerate().map(|(index, call)| {
         let id = item_id(request, if call.is_custom { "ctc" } else { "fc" }, index);
-        call.in_responses().with("id", &id).with("status", status)
+        call.to_responses().with("id", &id).with("status", status)
     });
     let tokens = output.usage;
     let usage = object! {
@@ -77,7 +79,7 @@ pub(super) fn response(request: &RawRequest, output: &ModelOutput) -> Object {
         "output_tokens_details" => object! { "reasoning_tokens" => output.reasoning_tokens },
         "total_tokens" => tokens.tokens_in + tokens.tokens_out,
     };
-    head(request).overlaid(&object! {
+    head(request).with_overrides(&object! {
         "status" => status,
         "output" => text.into_iter().chain(calls).collect::<Vec<_>>(),
         "incomplete_details" => cut.map(|reason| object! { "reason" => reason }),
@@ -96,7 +98,7 @@ fn emit_start(writer: &mut EventWriter<'_>, response: &Object) {
     }
 }
 
-pub(super) fn text(writer: &mut EventWriter<'_>, text: &str) {
+pub(super) fn emit_text(writer: &mut EventWriter<'_>, text: &str) {
     let request = writer.request;
     let at = object! { "item_id" => item_id(request, "msg", 0), "output_index" => 0, "content_index" => 0 };
     if writer.text.is_empty() {
@@ -116,7 +118,7 @@ pub(super) fn text(writer: &mut EventWriter<'_>, text: &str) {
     );
 }
 
-pub(super) fn end(writer: &mut EventWriter<'_>, response: &Object) {
+pub(super) fn emit_end(writer: &mut EventWriter<'_>, response: &Object) {
     if writer.text.is_empty() {
         emit_start(writer, response);
     }
@@ -136,7 +138,7 @@ pub(super) fn end(writer: &mut EventWriter<'_>, response: &Object) {
                     writer.emit("response.output_item.added", &added("content", &empty));
                 }
                 for (index, part) in item.list("content").iter().enumerate() {
-                    end_part(writer, &at.clone().with("content_index", &index), part);
+                    emit_part_end(writer, &at.clone().with("content_index", &index), part);
                 }
             }
             kind @ ("function_call" | "custom_tool_call") => {
@@ -173,7 +175,7 @@ pub(super) fn end(writer: &mut EventWriter<'_>, response: &Object) {
     writer.emit(kind, &object! { "response" => response });
 }
 
-fn end_part(writer: &mut EventWriter<'_>, at: &Object, part: &Object) {
+fn emit_part_end(writer: &mut EventWriter<'_>, at: &Object, part: &Object) {
     let [kind, field] = if part.text("type") == "refusal" {
         ["refusal", "refusal"]
     } else {

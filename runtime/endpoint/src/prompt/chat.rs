@@ -3,10 +3,10 @@
 use anthill_contracts::ports::model::ModelApi;
 
 use super::{
-    MessageRole, Prompt, PromptContent, PromptItem, PromptToolChoice, ToolUse, is_text, no_equivalent,
-    split_data_url, text_of,
+    MessageRole, Prompt, PromptContent, PromptItem, PromptToolChoice, ToolUse, is_text, join_text,
+    no_equivalent_error, split_data_url,
 };
-use crate::json::{Object, ParseResult, object, parse_field, raw};
+use crate::json::{Object, ParseResult, object, parse_field, to_raw};
 
 pub(super) fn read(prompt: &mut Prompt, body: &mut Object) -> ParseResult<()> {
     for message in body.take_required::<Vec<Object>>("messages")? {
@@ -42,8 +42,9 @@ pub(super) fn read(prompt: &mut Prompt, body: &mut Object) -> ParseResult<()> {
         None => {}
     }
     match body.take::<Object>("response_format")? {
-        Some(format) => prompt
-            .set_format(object! { "type" => format.text("type") }.overlaid(&format.object("json_schema"))),
+        Some(format) => prompt.set_format(
+            object! { "type" => format.text("type") }.with_overrides(&format.object("json_schema")),
+        ),
         None => Ok(()),
     }
 }
@@ -119,25 +120,25 @@ pub(super) fn write(prompt: &Prompt) -> ParseResult<Object> {
         let turn = turn.unwrap_or_else(|| object! { "role" => "assistant", "content" => "" });
         messages.push(match item {
             PromptItem::Call(call) => {
-                let calls = [turn.list("tool_calls"), vec![call.in_chat()]].concat();
+                let calls = [turn.list("tool_calls"), vec![call.to_chat()]].concat();
                 turn.with("tool_calls", &calls)
             }
             PromptItem::Message(MessageRole::Assistant, parts) => {
-                let text = turn.text("content") + &text_of(parts, "\n");
+                let text = turn.text("content") + &join_text(parts, "\n");
                 turn.with("content", &text)
             }
             PromptItem::Message(role, parts) => {
                 let content = match parts.as_slice() {
-                    [PromptContent::Text(text)] => raw(text),
-                    _ => raw(&parts.iter().map(write_part).collect::<ParseResult<Vec<_>>>()?),
+                    [PromptContent::Text(text)] => to_raw(text),
+                    _ => to_raw(&parts.iter().map(write_part).collect::<ParseResult<Vec<_>>>()?),
                 };
                 object! { "role" => role.name(), "content" => content }
             }
             PromptItem::Result(id, parts) if is_text(parts) => {
-                object! { "role" => "tool", "tool_call_id" => id, "content" => text_of(parts, "\n") }
+                object! { "role" => "tool", "tool_call_id" => id, "content" => join_text(parts, "\n") }
             }
             PromptItem::Result(..) => {
-                return Err(no_equivalent(
+                return Err(no_equivalent_error(
                     "an image or a file in a tool's result",
                     ModelApi::Chat,
                 ));
@@ -165,14 +166,14 @@ pub(super) fn write(prompt: &Prompt) -> ParseResult<Object> {
         .as_ref()
         .filter(|_| tools.is_some())
         .map(|choice| match choice {
-            PromptToolChoice::Mode(mode) => raw(mode),
+            PromptToolChoice::Mode(mode) => to_raw(mode),
             PromptToolChoice::Named(name) => {
-                let kind = if prompt.is_custom(name) {
+                let kind = if prompt.is_custom_tool(name) {
                     "custom"
                 } else {
                     "function"
                 };
-                raw(&object! { "type" => kind, kind => object! { "name" => name } })
+                to_raw(&object! { "type" => kind, kind => object! { "name" => name } })
             }
         });
     let format = prompt.format.clone().map(|mut format| {
@@ -190,7 +191,7 @@ fn write_part(content: &PromptContent) -> ParseResult<Object> {
             object! { "type" => "image_url", "image_url" => object! { "url" => url, "detail" => detail }.without_nulls() }
         }
         PromptContent::File(url, _) if split_data_url(url).is_none() => {
-            return Err(no_equivalent("file_url", ModelApi::Chat));
+            return Err(no_equivalent_error("file_url", ModelApi::Chat));
         }
         PromptContent::File(url, name) => {
             let file = object! { "file_data" => url, "filename" => name.as_deref().unwrap_or("document") };

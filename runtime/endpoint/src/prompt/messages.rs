@@ -4,10 +4,10 @@ use anthill_contracts::ports::model::ModelApi;
 use serde_json::value::RawValue;
 
 use super::{
-    MessageRole, Prompt, PromptContent, PromptItem, PromptToolChoice, SETTINGS, ToolUse, no_equivalent,
-    split_data_url, text_of,
+    MessageRole, Prompt, PromptContent, PromptItem, PromptToolChoice, SETTINGS, ToolUse, join_text,
+    no_equivalent_error, split_data_url,
 };
-use crate::json::{Object, ParseResult, Raw, object, raw};
+use crate::json::{Object, ParseResult, Raw, object, to_raw};
 
 /// Maximum depth to which a schema is searched for objects.
 const SCHEMA_DEPTH_MAX: usize = 32;
@@ -44,7 +44,7 @@ pub(super) fn read(prompt: &mut Prompt, body: &mut Object) -> ParseResult<()> {
         let row = SETTINGS.iter().find(|row| row[0] == "reasoning_effort");
         prompt
             .settings
-            .extend(row.map(|row| ("thinking", row, raw(effort))));
+            .extend(row.map(|row| ("thinking", row, to_raw(effort))));
     }
     let format = body
         .take::<Object>("output_config.format")?
@@ -81,7 +81,7 @@ fn read_message(prompt: &mut Prompt, mut message: Object) -> ParseResult<()> {
                 continue;
             }
             _ => {
-                parts.extend(prompt.read_content(Some(raw(&[block])), read_part)?);
+                parts.extend(prompt.read_content(Some(to_raw(&[block])), read_part)?);
                 continue;
             }
         };
@@ -122,7 +122,7 @@ fn read_part(kind: &str, part: &mut Object) -> ParseResult<Option<PromptContent>
 }
 
 fn unsupported<T>(name: &str) -> ParseResult<T> {
-    Err(no_equivalent(name, ModelApi::Messages))
+    Err(no_equivalent_error(name, ModelApi::Messages))
 }
 
 /// Returns the system prompt and the messages. This API has one system prompt and alternating roles, so all
@@ -140,19 +140,19 @@ fn conversation(prompt: &mut Prompt) -> ParseResult<(Option<String>, Vec<Object>
     for item in &prompt.items {
         let (role, content) = match item {
             PromptItem::Message(MessageRole::System, parts) => {
-                systems.push(text_of(parts, "\n"));
+                systems.push(join_text(parts, "\n"));
                 continue;
             }
             PromptItem::Message(role, parts) => (*role, blocks(parts)),
             PromptItem::Call(call) if call.is_custom => return unsupported("a custom tool"),
             PromptItem::Call(call) => {
-                let block = object! { "type" => "tool_use", "id" => sanitize_call_id(&call.id), "name" => call.name, "input" => ToolUse::input_of(&call.arguments) };
+                let block = object! { "type" => "tool_use", "id" => sanitize_call_id(&call.id), "name" => call.name, "input" => ToolUse::arguments_object(&call.arguments) };
                 (MessageRole::Assistant, vec![block])
             }
             PromptItem::Result(id, parts) => {
                 let content = match parts.as_slice() {
-                    [PromptContent::Text(text)] => raw(text),
-                    _ => raw(&blocks(parts)),
+                    [PromptContent::Text(text)] => to_raw(text),
+                    _ => to_raw(&blocks(parts)),
                 };
                 (
                     MessageRole::User,
@@ -190,7 +190,7 @@ pub(super) fn write(prompt: &mut Prompt) -> ParseResult<Object> {
         return unsupported("a custom tool");
     }
     let tools = prompt.tools.iter().map(|tool| {
-        let schema = tool.schema.clone().unwrap_or_else(|| raw(&object! { "type" => "object" }));
+        let schema = tool.schema.clone().unwrap_or_else(|| to_raw(&object! { "type" => "object" }));
         let strict = tool.strict.filter(|strict| *strict);
         object! { "name" => tool.name, "description" => tool.description, "input_schema" => schema, "strict" => strict }.without_nulls()
     });
@@ -260,20 +260,21 @@ fn close_schema(schema: &RawValue, depth: usize) -> Raw {
         "items" => Some(close_schema(value, depth + 1)),
         "anyOf" | "oneOf" | "prefixItems" => {
             let all: Vec<Raw> = serde_json::from_str(value.get()).ok()?;
-            Some(raw(&all
-                .iter()
-                .map(|one| close_schema(one, depth + 1))
-                .collect::<Vec<_>>()))
+            Some(to_raw(
+                &all.iter()
+                    .map(|one| close_schema(one, depth + 1))
+                    .collect::<Vec<_>>(),
+            ))
         }
         "properties" | "$defs" | "definitions" => {
             let mut all: Object = serde_json::from_str(value.get()).ok()?;
             all.replace_values(|_, one| Some(close_schema(one, depth + 1)));
-            Some(raw(&all))
+            Some(to_raw(&all))
         }
         _ => None,
     });
     if object.get("properties").is_some() && object.get("additionalProperties").is_none() {
         object.set("additionalProperties", &false);
     }
-    raw(&object)
+    to_raw(&object)
 }

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::{
-    MessageRole, Prompt, PromptContent, PromptItem, PromptToolChoice, ToolUse, is_text, split_data_url,
-    text_of,
+    MessageRole, Prompt, PromptContent, PromptItem, PromptToolChoice, ToolUse, is_text, join_text,
+    split_data_url,
 };
-use crate::json::{Object, ParseResult, object, parse_field, raw};
+use crate::json::{Object, ParseResult, object, parse_field, to_raw};
 
 pub(super) fn read(prompt: &mut Prompt, body: &mut Object) -> ParseResult<()> {
     if let Some(text) = body
@@ -102,12 +102,12 @@ fn read_part(kind: &str, part: &mut Object) -> ParseResult<Option<PromptContent>
 
 pub(super) fn write(prompt: &Prompt) -> Object {
     let (system, items) = prompt.split_instructions();
-    let list = |parts: &[PromptContent]| raw(&parts.iter().map(write_part).collect::<Vec<_>>());
+    let list = |parts: &[PromptContent]| to_raw(&parts.iter().map(write_part).collect::<Vec<_>>());
     let mut custom_calls = BTreeSet::new();
     let input = items.iter().filter_map(|item| {
         Some(match item {
             PromptItem::Message(MessageRole::Assistant, parts) => {
-                let text = Some(text_of(parts, "\n")).filter(|text| !text.is_empty())?;
+                let text = Some(join_text(parts, "\n")).filter(|text| !text.is_empty())?;
                 object! { "type" => "message", "role" => "assistant", "content" => text }
             }
             PromptItem::Message(role, parts) => {
@@ -115,7 +115,7 @@ pub(super) fn write(prompt: &Prompt) -> Object {
             }
             PromptItem::Call(call) => {
                 custom_calls.extend(call.is_custom.then_some(&call.id));
-                call.in_responses()
+                call.to_responses()
             }
             PromptItem::Result(id, parts) => {
                 let kind = if custom_calls.contains(id) {
@@ -124,7 +124,7 @@ pub(super) fn write(prompt: &Prompt) -> Object {
                     "function_call_output"
                 };
                 let output = if is_text(parts) {
-                    raw(&text_of(parts, "\n"))
+                    to_raw(&join_text(parts, "\n"))
                 } else {
                     list(parts)
                 };
@@ -159,8 +159,8 @@ pub(super) fn write(prompt: &Prompt) -> Object {
     });
     let tools = Some(tools.collect::<Vec<_>>()).filter(|tools| !tools.is_empty());
     let choice = prompt.choice.as_ref().filter(|_| tools.is_some()).map(|choice| match choice {
-        PromptToolChoice::Mode(mode) => raw(mode),
-        PromptToolChoice::Named(name) => raw(&object! { "type" => if prompt.is_custom(name) { "custom" } else { "function" }, "name" => name }),
+        PromptToolChoice::Mode(mode) => to_raw(mode),
+        PromptToolChoice::Named(name) => to_raw(&object! { "type" => if prompt.is_custom_tool(name) { "custom" } else { "function" }, "name" => name }),
     });
     let text = prompt.format.clone().map(|mut format| {
         if format.get("schema").is_some() && format.get("strict").is_none() {

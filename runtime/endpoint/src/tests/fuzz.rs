@@ -38,8 +38,8 @@ fn check(api: ModelApi, body: &[u8]) {
     }
     add_lessons(&mut request, "A lesson.");
     for provider in APIS {
-        if let Ok(upstream) = Upstream::new(&request, provider, BTreeMap::new()) {
-            let sent = json::raw(&upstream.body);
+        if let Ok(upstream) = UpstreamRequest::new(&request, provider, BTreeMap::new()) {
+            let sent = json::to_raw(&upstream.body);
             assert!(
                 serde_json::from_str::<serde::de::IgnoredAny>(sent.get()).is_ok(),
                 "{sent}"

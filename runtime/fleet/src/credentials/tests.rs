@@ -94,18 +94,18 @@ async fn expiry_and_clock_skew_are_reported_on_both_sides() {
     let renewed = keeper
         .reissue(&keeper.certificate())
         .expect("it keeps the authority");
-    keeper.renew(&renewed).expect("it is its own");
+    keeper.install_renewed(&renewed).expect("it is its own");
     assert!(!keeper.is_renewal_due());
-    assert!(node.renew(&renewed).is_err(), "it is of another node");
+    assert!(node.install_renewed(&renewed).is_err(), "it is of another node");
     let reissue = |node: &Credentials| keeper.reissue(&node.certificate()).expect("it is a member");
     // One that was made by a clock that is ahead is refused, and replaced where it is in use.
     clock.advance(100 * DAY_MS);
     let early = [&keeper, &node].map(reissue);
-    keeper.renew(&early[0]).expect("it holds now");
+    keeper.install_renewed(&early[0]).expect("it holds now");
     clock.rewind(100 * DAY_MS);
-    assert!(node.renew(&early[1]).is_err());
+    assert!(node.install_renewed(&early[1]).is_err());
     assert!(keeper.is_renewal_due());
-    keeper.renew(&reissue(&keeper)).expect("it holds now");
+    keeper.install_renewed(&reissue(&keeper)).expect("it holds now");
     assert!(!keeper.is_renewal_due());
     clock.advance(10 * DAY_MS);
     check(&node, &keeper, [alert, "the other node's certificate expired at"]).await;
@@ -169,7 +169,7 @@ fn signatures_are_checked_with_the_key_of_the_certificate() {
     let signature = nodes[0].sign(b"a fact");
     assert!(!nodes[1].is_signed((1, NOW), b"a fact", &signature));
     nodes[1]
-        .learn(&nodes[0].certificate())
+        .learn_certificate(&nodes[0].certificate())
         .expect("it is of this fleet");
     assert!(nodes[1].is_signed((1, NOW), b"a fact", &signature));
 }

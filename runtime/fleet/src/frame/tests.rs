@@ -3,7 +3,9 @@
 use anthill_contracts::id::SignalId;
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::fleet::{PeerAnswer, PeerCard, PeerQuestion, ProviderNews, ProviderPace};
+use anthill_contracts::ports::fleet::{
+    PeerAnswer, PeerCard, PeerQuestion, ProviderRateLimit, ProviderReport,
+};
 use serde::Serialize;
 
 use super::{
@@ -39,11 +41,11 @@ fn hello() -> Hello {
     }
 }
 
-fn provider_news() -> ProviderNews {
-    ProviderNews {
+fn provider_news() -> ProviderReport {
+    ProviderReport {
         about: u64::MAX,
         wanted: 1,
-        pace: Some(ProviderPace {
+        pace: Some(ProviderRateLimit {
             requests: Some(60),
             tokens: None,
             ago: Millis(2),
@@ -194,7 +196,7 @@ async fn undecodable_frames_keep_their_number() {
 
 #[tokio::test]
 async fn provider_updates_are_truncated_to_the_limit() {
-    let most = ProviderNews::MODELS_MAX;
+    let most = ProviderReport::MODELS_MAX;
     let bytes = LinkFrame::Providers(vec![provider_news(); most + 1]).encode();
     let received = read(&mut bytes.as_slice(), LinkClass::Control).await;
     let frame = received.expect("it fits").frame;

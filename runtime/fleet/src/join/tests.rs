@@ -147,13 +147,13 @@ async fn certificate_carries_the_tokens_tenant_rights() {
     let named = named.expect("there are no more than the bound");
     let own = joiner.join(keeper, &named).await.0.expect("it has its key");
     // Its daemon had asked for a renewal before, which would be refused by now.
-    all.renew(&late).expect("it holds now");
+    all.install_renewed(&late).expect("it holds now");
     assert_eq!(all.certificate(), own.certificate());
     // A token without tenants leaves it those that it has, and their groups.
     let again = joiner.join(keeper, &token(keeper)).await.0;
     let again = again.expect("it has its key");
     let renewed = keeper.reissue(&again.certificate()).expect("it is a member");
-    let renewed = keeper.learn(&renewed).expect("it is of this fleet");
+    let renewed = keeper.learn_certificate(&renewed).expect("it is of this fleet");
     assert_eq!(renewed.tenants, Some(tenants(TENANTS_MAX - 1)));
     for node in [keeper, &again] {
         assert!(may_serve(node, (2, FROM_NOW_ON), "team-0"));
@@ -266,7 +266,9 @@ async fn fleet_size_is_limited() {
             groups: &BTreeSet::new(),
         };
         let certificate = authority.issue(&subject, NOW);
-        keeper.learn(&certificate).expect("the authority has signed it");
+        keeper
+            .learn_certificate(&certificate)
+            .expect("the authority has signed it");
     }
     let last = Joiner::new(100).join(keeper, &token(keeper)).await.0;
     assert!(last.is_ok());

@@ -10,7 +10,7 @@ use anthill_contracts::id::SignalId;
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::ports::clock::{SystemClock, Timestamp};
 use anthill_contracts::ports::fleet::{
-    LinkState, PeerAnswer, PeerCard, PeerEvents, PeerQuestion, PeerRequestHandler, ProviderNews,
+    LinkState, PeerAnswer, PeerCard, PeerEvents, PeerQuestion, PeerRequestHandler, ProviderReport,
 };
 use anthill_contracts::ports::transport::Transport as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -37,7 +37,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 struct Listener {
     connected: Mutex<BTreeMap<u64, PeerCard>>,
     messages: Mutex<Vec<(u64, Vec<u8>)>>,
-    provider_news: Mutex<Vec<(u64, Vec<ProviderNews>)>>,
+    provider_news: Mutex<Vec<(u64, Vec<ProviderReport>)>>,
 }
 
 impl PeerEvents for Listener {
@@ -56,7 +56,7 @@ impl PeerEvents for Listener {
         messages.push((from, message));
     }
 
-    fn provider_news(&self, from: u64, news: Vec<ProviderNews>) {
+    fn provider_news(&self, from: u64, news: Vec<ProviderReport>) {
         let mut heard = self.provider_news.lock().unwrap_or_else(PoisonError::into_inner);
         heard.push((from, news));
     }
@@ -251,7 +251,7 @@ async fn two_nodes_connect_and_reconnect() {
 async fn provider_updates_reach_peers() {
     let credentials = fleet(2);
     let [first, second] = pair(&credentials[0], &credentials[1]).await;
-    let news = vec![ProviderNews {
+    let news = vec![ProviderReport {
         about: 7,
         wanted: 60,
         pace: None,

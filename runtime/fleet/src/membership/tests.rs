@@ -21,7 +21,7 @@ use crate::{CertificateInfo, FleetMember, LinkClass, Revocation};
 struct Authority;
 
 impl CertificateStore for Authority {
-    fn learn(&self, certificate: &[u8]) -> Result<CertificateInfo, String> {
+    fn learn_certificate(&self, certificate: &[u8]) -> Result<CertificateInfo, String> {
         let parts = certificate
             .split_first_chunk::<8>()
             .filter(|(_, key)| key.len() <= 1);
@@ -433,10 +433,10 @@ fn node_reports_that_a_peer_considers_it_revoked() {
 #[test]
 fn isolated_node_is_excluded_only_on_certificate_expiry() {
     let alone = machine(1);
-    assert_eq!(alone.exclusion(Timestamp(8)), None);
+    assert_eq!(alone.exclusion_reason(Timestamp(8)), None);
     assert!(
         alone
-            .exclusion(Timestamp(9))
+            .exclusion_reason(Timestamp(9))
             .is_some_and(|why| why.contains("expired"))
     );
 }
@@ -677,7 +677,7 @@ fn cluster_dials_live_nodes_and_forgets_departed_ones() {
     let mut now = Duration::ZERO;
     for node in 2..2 + 2 * MEMBERS_MAX as u64 {
         let address = member(node).address;
-        machine.set_live(&[(1, member(1).address), (node, address.clone())], now);
+        machine.set_live_nodes(&[(1, member(1).address), (node, address.clone())], now);
         let mut dials = machine.on_tick(now);
         dials.retain(|action| matches!(action, MembershipAction::Dial { .. }));
         let class = LinkClass::Control;

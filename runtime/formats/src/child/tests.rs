@@ -112,7 +112,7 @@ fn a_hanging_child_exits_when_its_parent_is_gone() {
 #[test]
 fn a_panic_in_this_process_is_caught() {
     assert_eq!(
-        catching_panics(failing_parser, "panic", b""),
+        parse_catching_panics(failing_parser, "panic", b""),
         Err(SkipReason::Damaged)
     );
 }

@@ -5,7 +5,7 @@ use html5gum::{DefaultEmitter, StartTag, Token, Tokenizer};
 
 use crate::limits::{ByteBudget, Result, TEXT_BYTES_MAX};
 use crate::table::{self, SPAN_MAX, SourceCell};
-use crate::text::{TextBlock, push_struck, raised};
+use crate::text::{TextBlock, push_struck, to_superscript};
 
 const BLOCK_ELEMENTS: &[&str] = &[
     "p",
@@ -58,7 +58,7 @@ struct HtmlReader {
     budget: ByteBudget,
 }
 
-pub(super) fn blocks(html: &str) -> Result<Vec<TextBlock>> {
+pub(super) fn extract_blocks(html: &str) -> Result<Vec<TextBlock>> {
     let mut emitter = DefaultEmitter::default();
     emitter.naively_switch_states(true);
     let mut reader = HtmlReader {
@@ -84,7 +84,7 @@ pub(super) fn blocks(html: &str) -> Result<Vec<TextBlock>> {
                 let text = String::from_utf8_lossy(&text).replace(breaks, " ");
                 match reader.effect.as_deref() {
                     None => reader.line += &text,
-                    Some("sup") => reader.line += &raised(&text),
+                    Some("sup") => reader.line += &to_superscript(&text),
                     Some(_) => push_struck(&mut reader.line, &text),
                 }
             }
@@ -133,7 +133,7 @@ impl HtmlReader {
                 if let Some(table) = self.tables.last_mut() {
                     if name == "tr" || table.rows.is_empty() {
                         table.rows.push(Vec::new());
-                        table.skip_covered();
+                        table.fill_covered_columns();
                     }
                     if table.rows.len() == 1 {
                         table.marks_header = name == "th";
@@ -160,7 +160,7 @@ impl HtmlReader {
                 self.blocks.extend(if table.is_layout {
                     table::flatten(table.rows)
                 } else {
-                    table::blocks(table.rows, table.marks_header, &mut self.budget)?
+                    table::to_blocks(table.rows, table.marks_header, &mut self.budget)?
                 });
             }
         } else if heading_level(name).is_some() || BLOCK_ELEMENTS.contains(&name) {
@@ -195,12 +195,12 @@ impl HtmlReader {
         row.extend((1..columns).map(|_| SourceCell::Left));
         table.covered.resize(table.covered.len().max(row.len()), 0);
         table.covered[first..row.len()].fill(rows - 1);
-        table.skip_covered();
+        table.fill_covered_columns();
     }
 }
 
 impl HtmlTable {
-    fn skip_covered(&mut self) {
+    fn fill_covered_columns(&mut self) {
         if let Some(row) = self.rows.last_mut() {
             while let Some(remaining @ 1..) = self.covered.get_mut(row.len()) {
                 *remaining -= 1;

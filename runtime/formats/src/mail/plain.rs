@@ -4,7 +4,7 @@ use crate::limits::{Result, damaged};
 use crate::text::TextBuilder;
 
 /// Joins the lines of `format=flowed` text (RFC 3676). `space` replaces the space that marks a soft break.
-pub(super) fn unflowed(content: &str, space: &str) -> String {
+pub(super) fn unflow(content: &str, space: &str) -> String {
     let mut text = String::new();
     let mut open_depth = None;
     for line in content.lines() {
@@ -44,15 +44,15 @@ pub(super) fn write(content: &str, text: &mut TextBuilder) -> Result<()> {
             .position(|pair| pair[0].contains('|') && is_rule(pair[1]));
         let table = rest.split_off(header.unwrap_or(rest.len()));
         if !rest.is_empty() {
-            text.paragraph(&format!("{}{}", block[0].0, rest.join("\n")))?;
+            text.write_paragraph(&format!("{}{}", block[0].0, rest.join("\n")))?;
         }
         text.start_table();
         let rows = table.iter().take_while(|line| line.contains('|')).count();
         for line in table[..rows].iter().filter(|line| !is_rule(line)) {
             let cells = line.strip_prefix('|').unwrap_or(line).split('|');
-            text.row(&cells.map(str::to_owned).collect::<Vec<_>>())?;
+            text.write_row(&cells.map(str::to_owned).collect::<Vec<_>>())?;
         }
-        text.paragraph(&table[rows..].join("\n"))?;
+        text.write_paragraph(&table[rows..].join("\n"))?;
     }
     Ok(())
 }
@@ -74,9 +74,9 @@ pub(super) fn write_separated(content: &str, text: &mut TextBuilder) -> Result<(
         let cells: Vec<String> = record.map_err(damaged)?.iter().map(str::to_owned).collect();
         has_header |= cells.iter().skip(1).any(|cell| !cell.trim().is_empty());
         if has_header {
-            text.row(&cells)?;
+            text.write_row(&cells)?;
         } else {
-            text.paragraph(&cells.concat())?;
+            text.write_paragraph(&cells.concat())?;
         }
     }
     Ok(())

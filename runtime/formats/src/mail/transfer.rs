@@ -43,11 +43,11 @@ pub(super) fn split_mailbox(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
 pub(super) fn decode(raw: &[u8], encoding: &str) -> Vec<u8> {
     let encoding = encoding.to_ascii_lowercase();
     if encoding.contains("base64") {
-        base64(raw)
+        decode_base64(raw)
     } else if encoding.contains("quoted-printable") {
-        quoted_printable(raw)
+        decode_quoted_printable(raw)
     } else if encoding.contains("uue") {
-        uuencoded(raw)
+        decode_uuencoded(raw)
     } else {
         raw.to_vec()
     }
@@ -104,7 +104,7 @@ impl Sextets {
     }
 }
 
-fn base64(raw: &[u8]) -> Vec<u8> {
+fn decode_base64(raw: &[u8]) -> Vec<u8> {
     let mut sextets = Sextets::default();
     // Mailing lists append a plain footer, which starts with a line of dashes or underscores.
     for line in lines(raw).take_while(|line| !line.starts_with(b"--") && !line.starts_with(b"__")) {
@@ -123,7 +123,7 @@ fn base64(raw: &[u8]) -> Vec<u8> {
     sextets.bytes
 }
 
-fn uuencoded(raw: &[u8]) -> Vec<u8> {
+fn decode_uuencoded(raw: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     let data = lines(raw)
         .map(<[u8]>::trim_ascii_end)
@@ -140,7 +140,7 @@ fn uuencoded(raw: &[u8]) -> Vec<u8> {
     bytes
 }
 
-fn quoted_printable(raw: &[u8]) -> Vec<u8> {
+fn decode_quoted_printable(raw: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(raw.len());
     for line in lines(raw) {
         let mut rest = line.trim_ascii_end().strip_suffix(b"=").unwrap_or(line);

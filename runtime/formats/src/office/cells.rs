@@ -20,7 +20,7 @@ pub(crate) fn read_cells(_: &str, bytes: &[u8]) -> Result<ExtractedText> {
     let is_uncalculated = package
         .read("xl/workbook.xml")?
         .is_some_and(|xml| crate::kind::contains(&xml, b"fullCalcOnLoad=\"1\""));
-    let has_merges = workbook::verify(&mut package)?;
+    let has_merges = workbook::verify_entries(&mut package)?;
     let mut workbook = Xlsx::new(Cursor::new(bytes)).map_err(damaged)?;
     let mut budget = ByteBudget::new(UNPACKED_BYTES_MAX);
     let mut extracted = ExtractedText {
@@ -30,8 +30,8 @@ pub(crate) fn read_cells(_: &str, bytes: &[u8]) -> Result<ExtractedText> {
     let mut sheets = workbook.sheets_metadata().to_vec();
     sheets.retain(|sheet| sheet.visible == SheetVisible::Visible && sheet.typ == SheetType::WorkSheet);
     for sheet in sheets {
-        let mut cells = cells_of(&mut workbook, &sheet.name)?;
-        let formulas = formulas_of(&mut workbook, &sheet.name)?;
+        let mut cells = read_sheet_cells(&mut workbook, &sheet.name)?;
+        let formulas = formula_positions(&mut workbook, &sheet.name)?;
         // Some libraries store 0 for every formula, and leave the calculation to the spreadsheet.
         let has_placeholders = is_uncalculated
             && formulas
@@ -81,7 +81,7 @@ pub(crate) fn read_cells(_: &str, bytes: &[u8]) -> Result<ExtractedText> {
     Ok(extracted)
 }
 
-fn formulas_of(workbook: &mut Xlsx<Cursor<&[u8]>>, sheet: &str) -> Result<Vec<(u32, u32)>> {
+fn formula_positions(workbook: &mut Xlsx<Cursor<&[u8]>>, sheet: &str) -> Result<Vec<(u32, u32)>> {
     let mut positions = Vec::new();
     let mut formulas = workbook.worksheet_cells_reader(sheet).map_err(damaged)?;
     while let Some(formula) = formulas.next_formula().map_err(damaged)? {
@@ -90,7 +90,10 @@ fn formulas_of(workbook: &mut Xlsx<Cursor<&[u8]>>, sheet: &str) -> Result<Vec<(u
     Ok(positions)
 }
 
-fn cells_of(workbook: &mut Xlsx<Cursor<&[u8]>>, sheet: &str) -> Result<BTreeMap<(u32, u32), TableCell>> {
+fn read_sheet_cells(
+    workbook: &mut Xlsx<Cursor<&[u8]>>,
+    sheet: &str,
+) -> Result<BTreeMap<(u32, u32), TableCell>> {
     let mut cells = BTreeMap::new();
     let mut values = workbook.worksheet_cells_reader(sheet).map_err(damaged)?;
     while let Some((value, style)) = values.next_cell_with_style_id().map_err(damaged)? {
@@ -106,8 +109,8 @@ fn cells_of(workbook: &mut Xlsx<Cursor<&[u8]>>, sheet: &str) -> Result<BTreeMap<
         };
         let cell = match value.get_value().clone().into() {
             Data::Empty => continue,
-            Data::Float(number) => numeric(displayed(number, format), number),
-            Data::DateTime(date) => numeric(number::date(date), days(date)),
+            Data::Float(number) => numeric(format_number(number, format), number),
+            Data::DateTime(date) => numeric(number::format_date(date), serial_days(date)),
             Data::Bool(truth) => TableCell::Json {
                 json: truth.to_string(),
             },
@@ -119,7 +122,7 @@ fn cells_of(workbook: &mut Xlsx<Cursor<&[u8]>>, sheet: &str) -> Result<BTreeMap<
 }
 
 /// Returns a date's serial number in the 1900 date system.
-fn days(date: ExcelDateTime) -> f64 {
+fn serial_days(date: ExcelDateTime) -> f64 {
     let days = date.as_f64();
     let default = ExcelDateTime::new(days, calamine::ExcelDateTimeType::DateTime, false);
     if date.is_duration() || days < 1.0 || default == date {
@@ -130,12 +133,12 @@ fn days(date: ExcelDateTime) -> f64 {
 }
 
 /// Returns a number as its format shows it, with as many decimals as it needs.
-fn displayed(value: f64, format: &str) -> String {
+fn format_number(value: f64, format: &str) -> String {
     let digits = |text: &str| text.replace(|letter: char| !letter.is_ascii_digit(), "");
     let exact = if value.fract() == 0.0 {
         value.to_string()
     } else {
-        number::general(value)
+        number::format_general(value)
     };
     let by_size = || {
         let (limit, rest) = format.strip_prefix("[<=")?.split_once(']')?;
@@ -177,7 +180,7 @@ fn displayed(value: f64, format: &str) -> String {
     let mut shown = [format.to_owned()]
         .into_iter()
         .chain(finer)
-        .map(|format| number::formatted(value, &format));
+        .map(|format| number::apply_format(value, &format));
     shown
         .find(|shown| digits(shown).contains(digits(&exact).trim_matches('0')))
         .unwrap_or(exact)

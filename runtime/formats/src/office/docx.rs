@@ -66,8 +66,8 @@ pub(super) fn read(
 ) -> Result<ExtractedText> {
     let related = package.relationships(main)?;
     let sources = [
-        package.related(&related, "footnotes")?,
-        package.related(&related, "endnotes")?,
+        package.read_related(&related, "footnotes")?,
+        package.read_related(&related, "endnotes")?,
     ];
     let mut notes = HashMap::new();
     for source in &sources {
@@ -78,11 +78,11 @@ pub(super) fn read(
             );
         }
     }
-    let styles = package.related(&related, "styles")?;
+    let styles = package.read_related(&related, "styles")?;
     let has_other_breaks = source.contains(":drawing") || styles.contains("pageBreakBefore");
     let mut reader = DocxReader {
         styles: Styles::parse(&styles)?,
-        numbering: Numbering::parse(&package.related(&related, "numbering")?)?,
+        numbering: Numbering::parse(&package.read_related(&related, "numbering")?)?,
         notes,
         fields: Vec::new(),
         budget,
@@ -90,7 +90,7 @@ pub(super) fn read(
     let mut blocks = Vec::new();
     xml::for_each_at_depth(source, 2, |element| {
         let before = blocks.len();
-        reader.block(&element, &mut blocks)?;
+        reader.read_block(&element, &mut blocks)?;
         // An empty paragraph still occupies a line of the page.
         if blocks.len() == before && element.name == "p" {
             blocks.push(TextBlock::Paragraph(" ".to_owned()));
@@ -98,7 +98,7 @@ pub(super) fn read(
         Ok(())
     })?;
     let root = package.relationships("")?;
-    let properties = package.related(&root, "extended-properties")?;
+    let properties = package.read_related(&root, "extended-properties")?;
     let page_count = xml::parse(&properties)
         .ok()
         .and_then(|it| it.at(&["Pages"])?.text.parse().ok());
@@ -114,25 +114,25 @@ pub(super) fn read(
         let mut names: Vec<&str> = related.of_type(kind).collect();
         names.sort_unstable();
         names.dedup();
-        for source in names.into_iter().filter_map(|name| package.text(name).ok()) {
-            xml::for_each_at_depth(&source, 1, |element| reader.block(&element, &mut blocks))?;
+        for source in names.into_iter().filter_map(|name| package.read_xml(name).ok()) {
+            xml::for_each_at_depth(&source, 1, |element| reader.read_block(&element, &mut blocks))?;
         }
         blocks.dedup();
-        text.locate(DocumentPart::Named(format!("page {kind}")));
-        text.blocks(&blocks)?;
+        text.set_location(DocumentPart::Named(format!("page {kind}")));
+        text.write_blocks(&blocks)?;
     }
     text.finish(package.no_text_reason())
 }
 
 impl DocxReader<'_> {
-    fn block(&mut self, element: &Element, blocks: &mut Vec<TextBlock>) -> Result<()> {
+    fn read_block(&mut self, element: &Element, blocks: &mut Vec<TextBlock>) -> Result<()> {
         match element.name.as_str() {
-            "p" => self.paragraph(element, blocks),
+            "p" => self.read_paragraph(element, blocks),
             "tbl" => {
                 let rows = element.descendants("tr").into_iter();
                 let rows = rows.filter(|row| row.at(&["trPr", "del"]).is_none());
-                let cells = rows.map(|row| self.row(row)).collect::<Result<_>>()?;
-                blocks.extend(table::blocks(
+                let cells = rows.map(|row| self.read_row(row)).collect::<Result<_>>()?;
+                blocks.extend(table::to_blocks(
                     cells,
                     element.at(&["tr"]).is_some_and(is_marked_header),
                     self.budget,
@@ -141,7 +141,7 @@ impl DocxReader<'_> {
             }
             "del" | "moveFrom" => Ok(()),
             "oMath" | "oMathPara" => {
-                blocks.push(TextBlock::Paragraph(equation::linear(element)));
+                blocks.push(TextBlock::Paragraph(equation::linearize(element)));
                 Ok(())
             }
             "sdt" if is_unfilled(element) => {
@@ -149,7 +149,7 @@ impl DocxReader<'_> {
                 element
                     .children
                     .iter()
-                    .try_for_each(|child| self.block(child, blocks))?;
+                    .try_for_each(|child| self.read_block(child, blocks))?;
                 if let Some(TextBlock::Paragraph(text) | TextBlock::Heading(_, text)) = blocks.get_mut(first)
                 {
                     text.insert_str(0, UNFILLED);
@@ -166,11 +166,11 @@ impl DocxReader<'_> {
             _ => element
                 .children
                 .iter()
-                .try_for_each(|child| self.block(child, blocks)),
+                .try_for_each(|child| self.read_block(child, blocks)),
         }
     }
 
-    fn row(&mut self, row: &Element) -> Result<Vec<SourceCell>> {
+    fn read_row(&mut self, row: &Element) -> Result<Vec<SourceCell>> {
         let count =
             |element: &Element, path: &[&str]| element.at(path)?.number("val").map(|it| it.min(SPAN_MAX));
         let skipped = count(row, &["trPr", "gridBefore"]).unwrap_or(0);
@@ -182,12 +182,12 @@ impl DocxReader<'_> {
             };
             let mut blocks = Vec::new();
             // A content control may enclose the whole cell.
-            let control = row.all("sdt").find(|control| {
+            let control = row.children_named("sdt").find(|control| {
                 control
                     .at(&["sdtContent", "tc"])
                     .is_some_and(|own| std::ptr::eq(own, cell))
             });
-            self.block(control.unwrap_or(cell), &mut blocks)?;
+            self.read_block(control.unwrap_or(cell), &mut blocks)?;
             cells.push(match (continues("vMerge"), continues("hMerge")) {
                 (true, _) if blocks.is_empty() => SourceCell::Above,
                 (_, true) if blocks.is_empty() => SourceCell::Left,
@@ -198,7 +198,7 @@ impl DocxReader<'_> {
         Ok(cells)
     }
 
-    fn paragraph(&mut self, element: &Element, blocks: &mut Vec<TextBlock>) -> Result<()> {
+    fn read_paragraph(&mut self, element: &Element, blocks: &mut Vec<TextBlock>) -> Result<()> {
         let mut paragraph = Paragraph {
             style: element.value(&["pPr", "pStyle"]),
             ..Paragraph::default()
@@ -206,7 +206,7 @@ impl DocxReader<'_> {
         if is_on(element.at(&["pPr", "pageBreakBefore"])) && !blocks.is_empty() {
             paragraph.text.push(EXPLICIT_BREAK);
         }
-        self.inline(element, &mut paragraph)?;
+        self.read_inline(element, &mut paragraph)?;
         let Paragraph { mut text, after, .. } = paragraph;
         let properties = self.styles.resolve(element);
         if let Some(list) = properties.list
@@ -233,7 +233,7 @@ impl DocxReader<'_> {
         Ok(())
     }
 
-    fn inline(&mut self, parent: &Element, paragraph: &mut Paragraph) -> Result<()> {
+    fn read_inline(&mut self, parent: &Element, paragraph: &mut Paragraph) -> Result<()> {
         for element in &parent.children {
             let is_code = self.fields.iter().any(Option::is_some);
             match element.name.as_str() {
@@ -243,7 +243,7 @@ impl DocxReader<'_> {
                     .styles
                     .format(parent, paragraph.style.as_ref())
                     .push(&element.text.replace(['\n', '\r'], " "), &mut paragraph.text),
-                "oMath" | "oMathPara" => paragraph.text += &equation::spaced(element),
+                "oMath" | "oMathPara" => paragraph.text += &equation::linearize_padded(element),
                 "sym" => paragraph.text.push(run::symbol(element)),
                 // This includes legacy equations.
                 "OLEObject" => paragraph.push_unread(" [object] ", "An embedded object"),
@@ -259,7 +259,7 @@ impl DocxReader<'_> {
                 }
                 "sdt" if is_unfilled(element) => {
                     paragraph.text += UNFILLED;
-                    self.inline(element, paragraph)?;
+                    self.read_inline(element, paragraph)?;
                 }
                 "tab" | "ptab" => paragraph.text.push(' '),
                 "noBreakHyphen" => paragraph.text.push('-'),
@@ -291,12 +291,12 @@ impl DocxReader<'_> {
                     {
                         // A note cannot contain notes, which also limits this recursion.
                         let others = std::mem::take(&mut self.notes);
-                        self.block(&note, &mut paragraph.after)?;
+                        self.read_block(&note, &mut paragraph.after)?;
                         self.notes = others;
                     }
                 }
-                "txbxContent" => self.block(element, &mut paragraph.after)?,
-                _ => self.inline(element, paragraph)?,
+                "txbxContent" => self.read_block(element, &mut paragraph.after)?,
+                _ => self.read_inline(element, paragraph)?,
             }
         }
         Ok(())
@@ -331,5 +331,7 @@ fn form_value(field: &Element) -> Option<String> {
     let chosen = ["result", "default"]
         .into_iter()
         .find_map(|key| list.at(&[key])?.number("val"));
-    list.all("listEntry").nth(chosen.unwrap_or(0))?.attribute("val")
+    list.children_named("listEntry")
+        .nth(chosen.unwrap_or(0))?
+        .attribute("val")
 }

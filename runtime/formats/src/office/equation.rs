@@ -3,10 +3,10 @@
 use super::run::{self, RunFormat, is_on};
 use super::xml::Element;
 
-pub(super) fn linear(element: &Element) -> String {
+pub(super) fn linearize(element: &Element) -> String {
     let name = element.name.as_str();
-    let part = |name: &str| element.at(&[name]).map(linear).unwrap_or_default();
-    let operand = |name: &str| grouped(part(name));
+    let part = |name: &str| element.at(&[name]).map(linearize).unwrap_or_default();
+    let operand = |name: &str| parenthesize(part(name));
     let script = |mark: &str, name: &str| {
         Some(operand(name))
             .filter(|text| !text.is_empty())
@@ -19,13 +19,23 @@ pub(super) fn linear(element: &Element) -> String {
             .value(&[&format!("{name}Pr"), key])
             .unwrap_or_else(|| default.to_owned())
     };
-    let list =
-        |name: &str, separator: &str| element.all(name).map(linear).collect::<Vec<_>>().join(separator);
+    let list = |name: &str, separator: &str| {
+        element
+            .children_named(name)
+            .map(linearize)
+            .collect::<Vec<_>>()
+            .join(separator)
+    };
     match name {
         "sym" => run::symbol(element).into(),
         "br" | "tab" => " ".to_owned(),
         "phant" if ["0", "off", "false"].contains(&&*sign("show", "")) => String::new(),
-        "r" if element.all("rPr").any(|style| is_on(style.at(&["vanish"]))) => String::new(),
+        "r" if element
+            .children_named("rPr")
+            .any(|style| is_on(style.at(&["vanish"]))) =>
+        {
+            String::new()
+        }
         "del" | "moveFrom" => String::new(),
         "f" => [operand("num"), operand("den")].join(if sign("type", "") == "noBar" {
             " above "
@@ -36,7 +46,7 @@ pub(super) fn linear(element: &Element) -> String {
         "sPre" => format!("({}){}", scripts(), operand("e")),
         "rad" => match part("deg") {
             degree if degree.is_empty() => format!("√({})", part("e")),
-            degree => format!("{}^(1/{})", operand("e"), grouped(degree)),
+            degree => format!("{}^(1/{})", operand("e"), parenthesize(degree)),
         },
         "nary" => format!("{}{} {}", sign("chr", "∫"), scripts(), operand("e")),
         "d" => [
@@ -62,24 +72,24 @@ pub(super) fn linear(element: &Element) -> String {
         "mr" => list("e", ", "),
         "eqArr" => list("e", "; "),
         "oMathPara" => list("oMath", "; "),
-        _ => sequence(element),
+        _ => join_children(element),
     }
 }
 
 /// Joins an element's children. A space keeps a fraction or an exponent apart from its neighbors.
-fn sequence(element: &Element) -> String {
+fn join_children(element: &Element) -> String {
     let mut line = String::new();
     let mut follows_run = true;
     for child in &element.children {
         if child.name == "t" {
-            RunFormat::of(element).push(&child.text, &mut line);
+            RunFormat::from_element(element).push(&child.text, &mut line);
             continue;
         }
         let is_divisor = child.name == "f" && line.trim_end().ends_with(['÷', '/', ':']);
         let text = if is_divisor {
-            grouped(linear(child))
+            parenthesize(linearize(child))
         } else {
-            linear(child)
+            linearize(child)
         };
         if text.is_empty() {
             continue;
@@ -95,7 +105,7 @@ fn sequence(element: &Element) -> String {
 }
 
 /// Parenthesizes the text, unless it is a number or a single letter.
-fn grouped(text: String) -> String {
+fn parenthesize(text: String) -> String {
     let is_enclosed = text
         .strip_prefix('(')
         .and_then(|rest| rest.strip_suffix(')'))
@@ -113,6 +123,6 @@ fn grouped(text: String) -> String {
 }
 
 /// Returns an inline equation, padded with spaces so that it does not merge with an adjacent digit.
-pub(super) fn spaced(element: &Element) -> String {
-    format!(" {} ", linear(element))
+pub(super) fn linearize_padded(element: &Element) -> String {
+    format!(" {} ", linearize(element))
 }

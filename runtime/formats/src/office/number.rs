@@ -4,7 +4,7 @@ use calamine::ExcelDateTime;
 
 const DAY_SECONDS: f64 = 86_400.0;
 
-pub(super) fn date(value: ExcelDateTime) -> String {
+pub(super) fn format_date(value: ExcelDateTime) -> String {
     let days = value.as_f64();
     let seconds = (days.abs() * DAY_SECONDS).round();
     if value.is_duration() {
@@ -15,7 +15,7 @@ pub(super) fn date(value: ExcelDateTime) -> String {
     }
     // The limit is the year 10000, which no spreadsheet shows as a date.
     if !(0.0..2_958_466.0).contains(&days) {
-        return general(days);
+        return format_general(days);
     }
     let (year, month, day, hour, minute, second, _) = value.to_ymd_hms_milli();
     let time = match second {
@@ -30,7 +30,7 @@ pub(super) fn date(value: ExcelDateTime) -> String {
 }
 
 /// Formats a number with the 15 significant digits that spreadsheets keep.
-pub(super) fn general(value: f64) -> String {
+pub(super) fn format_general(value: f64) -> String {
     let rounded: f64 = format!("{value:.14e}").parse().unwrap_or(value);
     if rounded == 0.0 || (1e-9..1e21).contains(&rounded.abs()) {
         rounded.to_string()
@@ -41,7 +41,7 @@ pub(super) fn general(value: f64) -> String {
 
 /// Applies a number format such as `#,##0.00 "€"` or `0%`. Fractions, exponents and conditions fall back to
 /// `format_general`.
-pub(super) fn formatted(value: f64, code: &str) -> String {
+pub(super) fn apply_format(value: f64, code: &str) -> String {
     let sections: Vec<&str> = code.split(';').collect();
     // A section that marks negative numbers by colour alone still needs the sign.
     let negative = sections.get(1).filter(|_| value < 0.0);
@@ -50,7 +50,9 @@ pub(super) fn formatted(value: f64, code: &str) -> String {
         .filter(Pattern::has_sign)
     {
         Some(pattern) => pattern.apply(-value),
-        None => Pattern::parse(sections[0]).map_or_else(|| general(value), |pattern| pattern.apply(value)),
+        None => {
+            Pattern::parse(sections[0]).map_or_else(|| format_general(value), |pattern| pattern.apply(value))
+        }
     }
 }
 

@@ -33,7 +33,7 @@ impl Numbering {
         let root = xml::parse(source)?;
         let definition = |element: &Element| {
             let mut levels = <[ListLevel; LEVELS]>::default();
-            for level in element.all("lvl") {
+            for level in element.children_named("lvl") {
                 *levels.get_mut(level.number("ilvl")?)? = ListLevel {
                     start: level
                         .at(&["start"])
@@ -56,13 +56,19 @@ impl Numbering {
                 |it: &Element| Some((it.number("ilvl")?, it.at(&["startOverride"])?.number("val")?));
             let list = NumberedList {
                 definition: element.at(&["abstractNumId"])?.number("val")?,
-                restarts: element.all("lvlOverride").filter_map(restart).collect(),
+                restarts: element
+                    .children_named("lvlOverride")
+                    .filter_map(restart)
+                    .collect(),
             };
             Some((element.number("numId")?, list))
         };
         Ok(Self {
-            definitions: root.all("abstractNum").filter_map(definition).collect(),
-            lists: root.all("num").filter_map(list).collect(),
+            definitions: root
+                .children_named("abstractNum")
+                .filter_map(definition)
+                .collect(),
+            lists: root.children_named("num").filter_map(list).collect(),
         })
     }
 
@@ -81,14 +87,14 @@ impl Numbering {
             if index > depth {
                 level.current = None;
             }
-            let number = formatted(level.current.unwrap_or(level.start), &level.format);
+            let number = format_counter(level.current.unwrap_or(level.start), &level.format);
             label = label.replace(&format!("%{}", index + 1), &number);
         }
         Some(label)
     }
 }
 
-fn formatted(number: usize, format: &str) -> String {
+fn format_counter(number: usize, format: &str) -> String {
     let text = match (format, number) {
         ("none", _) => String::new(),
         ("decimalZero", _) => format!("{number:02}"),

@@ -45,7 +45,7 @@ impl<'a> Package<'a> {
                 return Err(SkipReason::UnpacksTooLarge);
             }
             budget.spend(size)?;
-            entries.insert(normalized(&String::from_utf8_lossy(entry.name_raw())), index);
+            entries.insert(normalize_name(&String::from_utf8_lossy(entry.name_raw())), index);
         }
         Ok(Self {
             bytes,
@@ -86,19 +86,19 @@ impl<'a> Package<'a> {
     }
 
     /// Returns an XML part, which is UTF-8 or UTF-16.
-    pub(super) fn text(&mut self, name: &str) -> Result<String> {
+    pub(super) fn read_xml(&mut self, name: &str) -> Result<String> {
         let bytes = self.read(name)?.ok_or(SkipReason::Damaged)?;
         Ok(encoding_rs::UTF_8.decode(&bytes).0.into_owned())
     }
 
     /// Reads the first existing related part of type `kind`, or returns an empty XML element if there is
     /// none.
-    pub(super) fn related(&mut self, relationships: &Relationships, kind: &str) -> Result<String> {
+    pub(super) fn read_related(&mut self, relationships: &Relationships, kind: &str) -> Result<String> {
         match relationships
             .of_type(kind)
             .find(|name| self.entries.contains_key(*name))
         {
-            Some(name) => self.text(name),
+            Some(name) => self.read_xml(name),
             None => Ok("<none/>".to_owned()),
         }
     }
@@ -106,17 +106,17 @@ impl<'a> Package<'a> {
     /// Returns the relationships of a part, or of the package if `part` is empty.
     pub(super) fn relationships(&mut self, part: &str) -> Result<Relationships> {
         let (folder, file) = part.rsplit_once('/').unwrap_or(("", part));
-        let name = normalized(&format!("{folder}/_rels/{file}.rels"));
+        let name = normalize_name(&format!("{folder}/_rels/{file}.rels"));
         let mut all = Vec::new();
         if self.entries.contains_key(&name) {
-            for element in xml::parse(&self.text(&name)?)?.children {
+            for element in xml::parse(&self.read_xml(&name)?)?.children {
                 let [id, uri, target] =
                     ["Id", "Type", "Target"].map(|name| element.attribute(name).unwrap_or_default());
                 let base = if target.starts_with('/') { "" } else { folder };
                 all.push(Relationship {
                     id,
                     kind: uri.rsplit('/').next().unwrap_or("").to_owned(),
-                    target: normalized(&format!("{base}/{target}")),
+                    target: normalize_name(&format!("{base}/{target}")),
                 });
             }
         }
@@ -140,7 +140,7 @@ impl Relationships {
 }
 
 /// Normalizes a part name. Names are case-insensitive, and targets may be relative.
-fn normalized(name: &str) -> String {
+fn normalize_name(name: &str) -> String {
     let mut segments = Vec::new();
     for segment in name.split(['/', '\\']) {
         match segment {

@@ -9,7 +9,7 @@ use super::package::Package;
 use super::xml::{self, Element};
 use crate::limits::{ByteBudget, Result};
 use crate::table::{self, SourceCell};
-use crate::text::{TextBlock, TextBuilder, push_struck, raised};
+use crate::text::{TextBlock, TextBuilder, push_struck, to_superscript};
 
 pub(super) fn read(
     package: &mut Package,
@@ -32,11 +32,11 @@ pub(super) fn read(
         let blocks = name
             .ok_or(SkipReason::Damaged)
             .and_then(|name| slide_blocks(package, name, &mut visited, budget));
-        text.locate(DocumentPart::Slide(number));
+        text.set_location(DocumentPart::Slide(number));
         match blocks {
             Ok(blocks) => {
                 has_text |= !blocks.is_empty();
-                text.blocks(&blocks)?;
+                text.write_blocks(&blocks)?;
             }
             Err(SkipReason::Damaged) => {
                 reason = SkipReason::Damaged;
@@ -65,18 +65,18 @@ fn slide_blocks(
         .chain(related.of_type("notesSlide"));
     let mut blocks = Vec::new();
     for name in [name].into_iter().chain(parts) {
-        let source = package.text(name)?;
+        let source = package.read_xml(name)?;
         if !visited.insert(name.to_owned()) {
             budget.spend(source.len())?;
         }
-        shapes(&xml::parse(&source)?, &mut blocks, budget)?;
+        read_shapes(&xml::parse(&source)?, &mut blocks, budget)?;
     }
     // A title may be anywhere in the drawing order.
     blocks.sort_by_key(|block| !matches!(block, TextBlock::Heading(..)));
     Ok(blocks)
 }
 
-fn shapes(element: &Element, blocks: &mut Vec<TextBlock>, budget: &mut ByteBudget) -> Result<()> {
+fn read_shapes(element: &Element, blocks: &mut Vec<TextBlock>, budget: &mut ByteBudget) -> Result<()> {
     let placeholder = element
         .at(&["nvSpPr", "nvPr", "ph"])
         .and_then(|it| it.attribute("type"));
@@ -95,19 +95,21 @@ fn shapes(element: &Element, blocks: &mut Vec<TextBlock>, budget: &mut ByteBudge
                     .as_deref(),
                 Some("1" | "true")
             );
-            let cells = element.all("tr").map(|row| row.all("tc").map(cell).collect());
-            blocks.extend(table::blocks(cells.collect(), marks_header, budget)?);
+            let cells = element
+                .children_named("tr")
+                .map(|row| row.children_named("tc").map(read_cell).collect());
+            blocks.extend(table::to_blocks(cells.collect(), marks_header, budget)?);
         }
         _ => {
             for child in &element.children {
-                shapes(child, blocks, budget)?;
+                read_shapes(child, blocks, budget)?;
             }
         }
     }
     Ok(())
 }
 
-fn cell(element: &Element) -> SourceCell {
+fn read_cell(element: &Element) -> SourceCell {
     let is = |merge: &str| matches!(element.attribute(merge).as_deref(), Some("1" | "true"));
     if is("hMerge") {
         SourceCell::Left
@@ -119,11 +121,11 @@ fn cell(element: &Element) -> SourceCell {
 }
 
 fn paragraphs(element: &Element) -> impl Iterator<Item = String> {
-    let texts = element.descendants("p").into_iter().map(paragraph);
+    let texts = element.descendants("p").into_iter().map(paragraph_text);
     texts.filter(|text| !text.trim().is_empty())
 }
 
-fn paragraph(element: &Element) -> String {
+fn paragraph_text(element: &Element) -> String {
     let mut line = String::new();
     for run in &element.children {
         let text: String = run.descendants("t").iter().map(|it| it.text.as_str()).collect();
@@ -138,10 +140,10 @@ fn paragraph(element: &Element) -> String {
         };
         let text: String = text
             .chars()
-            .map(|letter| super::run::decoded(font_of(letter), letter.encode_utf8(&mut [0; 4])))
+            .map(|letter| super::run::decode_symbol_font(font_of(letter), letter.encode_utf8(&mut [0; 4])))
             .collect();
         if run.name == "m" {
-            line += &super::equation::spaced(run);
+            line += &super::equation::linearize_padded(run);
         } else if run.name == "br" {
             line.push('\n');
         } else if properties
@@ -150,7 +152,7 @@ fn paragraph(element: &Element) -> String {
         {
             push_struck(&mut line, &text);
         } else if properties.and_then(|it| it.number("baseline")) > Some(0) {
-            line.push_str(&raised(&text));
+            line.push_str(&to_superscript(&text));
         } else {
             line.push_str(&text);
         }

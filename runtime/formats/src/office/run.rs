@@ -1,7 +1,7 @@
 //! The text of a run, with the formatting that changes its meaning. In a symbol font, `m` is `μ`.
 
 use super::xml::Element;
-use crate::text::{push_struck, raised};
+use crate::text::{push_struck, to_superscript};
 
 /// The properties of a run or style that change the meaning of text. A field is `None` if it is not set.
 #[derive(Default)]
@@ -12,9 +12,9 @@ pub(super) struct RunFormat {
 }
 
 impl RunFormat {
-    pub(super) fn of(element: &Element) -> Self {
+    pub(super) fn from_element(element: &Element) -> Self {
         // A run in an equation has two property lists.
-        let property = |name| element.all("rPr").find_map(|list| list.at(&[name]));
+        let property = |name| element.children_named("rPr").find_map(|list| list.at(&[name]));
         Self {
             font: property("rFonts")
                 .and_then(|fonts| fonts.attribute("asciiTheme").or_else(|| fonts.attribute("ascii"))),
@@ -29,7 +29,7 @@ impl RunFormat {
     }
 
     /// Inherits the unset properties from a style.
-    pub(super) fn or(self, style: &Self) -> Self {
+    pub(super) fn inherit(self, style: &Self) -> Self {
         Self {
             font: self.font.or_else(|| style.font.clone()),
             is_struck: self.is_struck.or(style.is_struck),
@@ -38,10 +38,10 @@ impl RunFormat {
     }
 
     pub(super) fn push(&self, text: &str, line: &mut String) {
-        let text = &decoded(self.font.as_deref(), text);
+        let text = &decode_symbol_font(self.font.as_deref(), text);
         match (self.is_struck, self.is_raised) {
             (Some(true), _) => push_struck(line, text),
-            (_, Some(true)) => line.push_str(&raised(text)),
+            (_, Some(true)) => line.push_str(&to_superscript(text)),
             _ => line.push_str(text),
         }
     }
@@ -52,7 +52,7 @@ pub(super) fn is_on(toggle: Option<&Element>) -> bool {
 }
 
 /// Maps text in a symbol font to the Unicode characters that it displays.
-pub(super) fn decoded(font: Option<&str>, text: &str) -> String {
+pub(super) fn decode_symbol_font(font: Option<&str>, text: &str) -> String {
     match font.filter(|font| *font == "Symbol" || font.starts_with("Wingdings")) {
         Some(font) => text
             .chars()
@@ -86,7 +86,7 @@ pub(super) fn symbol_field(code: &str) -> String {
     let font = code
         .split('\\')
         .find_map(|switch| switch.strip_prefix(['f', 'F']));
-    let text = decoded(
+    let text = decode_symbol_font(
         font.map(|font| font.trim_matches([' ', '"'])),
         &letter.to_string(),
     );

@@ -88,15 +88,15 @@ impl Sheet {
             }
         }
         if !lines.is_empty() {
-            text.locate(DocumentPart::Named(format!("sheet {name}")));
-            text.heading(1, name)?;
+            text.set_location(DocumentPart::Named(format!("sheet {name}")));
+            text.write_heading(1, name)?;
         }
         for mut rest in lines.iter().map(Vec::as_slice) {
             while let Some(first) = rest.first() {
                 let length = table_length(rest);
                 if let (1, [(column, value)]) = (length, first.cells) {
-                    text.locate(first.part(name, *column));
-                    text.paragraph(&value.text)?;
+                    text.set_location(first.part(name, *column));
+                    text.write_paragraph(&value.text)?;
                 } else {
                     write_table(name, &rest[..length], text)?;
                 }
@@ -223,17 +223,17 @@ fn starts_new_block(header: &SheetLine, previous: &SheetLine, lines: &[SheetLine
 fn write_table(sheet: &str, lines: &[SheetLine], text: &mut TextBuilder) -> Result<()> {
     let left = lines.iter().map(SheetLine::left).min().unwrap_or(0);
     let mut header = match lines {
-        [upper, lower, _, ..] => table::joined_header(&upper.row_from(left), &lower.row_from(left)),
+        [upper, lower, _, ..] => table::join_header_rows(&upper.row_from(left), &lower.row_from(left)),
         _ => None,
     };
     let mut next_row = None;
     text.start_table();
     for line in &lines[usize::from(header.is_some())..] {
         if next_row != Some(line.row) {
-            text.locate(line.part(sheet, left));
+            text.set_location(line.part(sheet, left));
         }
         next_row = line.row.checked_add(1);
-        text.row(&table::texts(
+        text.write_row(&table::cell_texts(
             header.take().unwrap_or_else(|| line.row_from(left)),
         ))?;
     }

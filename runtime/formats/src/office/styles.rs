@@ -21,10 +21,10 @@ pub(super) struct Properties {
 }
 
 impl Properties {
-    fn of(element: &Element) -> Self {
+    fn from_element(element: &Element) -> Self {
         let number = |path: &[&str]| element.at(path)?.number("val");
         Self {
-            format: RunFormat::of(element),
+            format: RunFormat::from_element(element),
             outline: number(&["pPr", "outlineLvl"]),
             list: number(&["pPr", "numPr", "numId"]),
             list_level: number(&["pPr", "numPr", "ilvl"]),
@@ -45,11 +45,11 @@ impl Styles {
     pub(super) fn parse(source: &str) -> Result<Self> {
         let mut styles = HashMap::new();
         xml::for_each_at_depth(source, 1, |style| {
-            let mut properties = Properties::of(&style);
+            let mut properties = Properties::from_element(&style);
             // Ids are localized, but the names of built-in styles are always English.
             properties.outline = properties
                 .outline
-                .or_else(|| outline_of(&style.value(&["name"])?));
+                .or_else(|| outline_level(&style.value(&["name"])?));
             styles.extend(style.attribute("styleId").map(|id| (id, properties)));
             Ok(())
         })?;
@@ -61,7 +61,9 @@ impl Styles {
         let own = run.value(&["rPr", "rStyle"]);
         self.chain(own.as_ref())
             .chain(self.chain(paragraph))
-            .fold(RunFormat::of(run), |format, style| format.or(&style.format))
+            .fold(RunFormat::from_element(run), |format, style| {
+                format.inherit(&style.format)
+            })
     }
 
     /// Returns a style followed by its base styles.
@@ -74,19 +76,19 @@ impl Styles {
 
     /// Returns a paragraph's properties, with unset ones inherited from its style.
     pub(super) fn resolve(&self, paragraph: &Element) -> Properties {
-        let mut resolved = Properties::of(paragraph);
+        let mut resolved = Properties::from_element(paragraph);
         let own_style = resolved.base.take();
         for base in self.chain(own_style.as_ref()) {
             resolved.outline = resolved.outline.or(base.outline);
             resolved.list = resolved.list.or(base.list);
             resolved.list_level = resolved.list_level.or(base.list_level);
         }
-        resolved.outline = resolved.outline.or_else(|| outline_of(&own_style?));
+        resolved.outline = resolved.outline.or_else(|| outline_level(&own_style?));
         resolved
     }
 }
 
-fn outline_of(name: &str) -> Option<usize> {
+fn outline_level(name: &str) -> Option<usize> {
     match name.to_lowercase().as_str() {
         "title" => Some(0),
         other => other

@@ -18,7 +18,7 @@ mod formats;
 
 /// Reads an XLSX workbook. The cells are streamed, so only non-empty ones take memory.
 pub(super) fn read_xlsx(package: &mut Package) -> Result<ExtractedText> {
-    let has_merges = verify(package)?;
+    let has_merges = verify_entries(package)?;
     let mut workbook = Xlsx::new(Cursor::new(package.bytes)).map_err(damaged)?;
     let mut text = TextBuilder::default();
     let mut budget = ByteBudget::new(TEXT_BYTES_MAX);
@@ -32,7 +32,7 @@ pub(super) fn read_xlsx(package: &mut Package) -> Result<ExtractedText> {
         while let Some((cell, style)) = cells.next_cell_with_style_id().map_err(damaged)? {
             let style = cells.styles().get(style);
             let code = style.and_then(|style| style.number_format.as_ref());
-            let mut value = value_of(
+            let mut value = to_sheet_value(
                 &cell.get_value().clone().into(),
                 code.map(|code| code.format_code.as_str()),
             );
@@ -70,17 +70,17 @@ pub(super) fn read_xls(bytes: &[u8]) -> Result<ExtractedText> {
 }
 
 pub(super) fn read_ods(package: &mut Package) -> Result<ExtractedText> {
-    verify(package)?;
+    verify_entries(package)?;
     let workbook = Ods::new(Cursor::new(package.bytes)).map_err(|error| match error {
         OdsError::Password => SkipReason::Encrypted,
         _ => SkipReason::Damaged,
     })?;
-    let codes = formats::from_ods(&package.text("content.xml")?)?;
+    let codes = formats::from_ods(&package.read_xml("content.xml")?)?;
     read_ranges(workbook, &codes, |_, _| Vec::new())
 }
 
 /// Checks every entry against its declared size, before calamine reads any. Returns whether any cells may be merged.
-pub(super) fn verify(package: &mut Package) -> Result<bool> {
+pub(super) fn verify_entries(package: &mut Package) -> Result<bool> {
     package.names().iter().try_fold(false, |has_merges, name| {
         let bytes = package.read(name)?.unwrap_or_default();
         Ok(has_merges || kind::contains(&bytes, b"mergeCell"))
@@ -101,7 +101,12 @@ fn read_ranges<'a, W: Reader<Cursor<&'a [u8]>>>(
         for (cells, row) in range.rows().zip(top..) {
             for (data, column) in cells.iter().zip(left..).filter(|(data, _)| **data != Data::Empty) {
                 let code = codes.get(index).and_then(|codes| codes.get(&(row, column)));
-                sheet.insert(row, column, value_of(data, code.map(AsRef::as_ref)), &mut budget)?;
+                sheet.insert(
+                    row,
+                    column,
+                    to_sheet_value(data, code.map(AsRef::as_ref)),
+                    &mut budget,
+                )?;
             }
         }
         sheet.merge(&merges(&workbook, &name), &mut budget)?;
@@ -110,14 +115,13 @@ fn read_ranges<'a, W: Reader<Cursor<&'a [u8]>>>(
     text.finish(SkipReason::Empty)
 }
 
-fn value_of(data: &Data, code: Option<&str>) -> SheetValue {
+fn to_sheet_value(data: &Data, code: Option<&str>) -> SheetValue {
     let text = match (data, code) {
-        (Data::Float(value), Some(code)) => number::formatted(*value, code),
-        (Data::Int(value), Some(code)) => {
-            i32::try_from(*value).map_or_else(|_| value.to_string(), |it| number::formatted(it.into(), code))
-        }
-        (Data::Float(value), None) => number::general(*value),
-        (Data::DateTime(value), _) => number::date(*value),
+        (Data::Float(value), Some(code)) => number::apply_format(*value, code),
+        (Data::Int(value), Some(code)) => i32::try_from(*value)
+            .map_or_else(|_| value.to_string(), |it| number::apply_format(it.into(), code)),
+        (Data::Float(value), None) => number::format_general(*value),
+        (Data::DateTime(value), _) => number::format_date(*value),
         (Data::DateTimeIso(value), _) => value.trim_end_matches("T00:00:00").replace('T', " "),
         (Data::DurationIso(value), _) => value.replace(['P', 'T', 'S'], "").replace(['H', 'M'], ":"),
         (Data::Bool(value), _) => value.to_string().to_uppercase(),

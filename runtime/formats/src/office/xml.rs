@@ -45,14 +45,14 @@ impl<'a> Element<'a> {
         self.attribute(name)?.parse().ok()
     }
 
-    pub(super) fn all(&self, name: &str) -> impl Iterator<Item = &Self> {
+    pub(super) fn children_named(&self, name: &str) -> impl Iterator<Item = &Self> {
         self.children.iter().filter(move |child| child.name == name)
     }
 
     /// Returns the first element at a path of child names.
     pub(super) fn at(&self, path: &[&str]) -> Option<&Self> {
         path.iter()
-            .try_fold(self, |element, name| element.all(name).next())
+            .try_fold(self, |element, name| element.children_named(name).next())
     }
 
     /// Returns the `val` attribute of the element at a path.
@@ -131,7 +131,7 @@ pub(super) fn for_each_at_depth<'a>(
             (Event::Eof, None) => return Ok(()),
             (Event::Eof, Some(_)) => return Err(SkipReason::Damaged),
             (event, Some(parent)) => {
-                append(&event, &mut parent.text);
+                append_event_text(&event, &mut parent.text);
                 continue;
             }
             (_, None) => continue,
@@ -148,7 +148,7 @@ pub(super) fn for_each_at_depth<'a>(
     }
 }
 
-fn append(event: &Event, text: &mut String) {
+fn append_event_text(event: &Event, text: &mut String) {
     match event {
         Event::Text(content) => text.push_str(content),
         Event::CData(content) => text.push_str(content),

@@ -33,16 +33,18 @@ impl CharacterMap {
                             .extend(bounds.map(|(&low, &high)| (first.len(), low..=high)));
                     }
                     (b"endbfchar" | b"endcidchar", ..) => {
-                        drop(map.singles.insert(code(first), target(second)));
+                        drop(map.singles.insert(code_from_bytes(first), target(second)));
                     }
                     (b"endbfrange", _, [Token::ArrayStart, tail @ ..]) => {
                         let count = tail.iter().take_while(|token| **token != Token::ArrayEnd).count();
-                        map.singles
-                            .extend((code(first)..=u32::MAX).zip(tail[..count].iter().map(target)));
+                        map.singles.extend(
+                            (code_from_bytes(first)..=u32::MAX).zip(tail[..count].iter().map(target)),
+                        );
                         rest = tail.get(count + 1..).unwrap_or_default();
                     }
                     (b"endbfrange" | b"endcidrange", Token::String(last), [start, tail @ ..]) => {
-                        map.ranges.insert(code(first), (code(last), target(start)));
+                        map.ranges
+                            .insert(code_from_bytes(first), (code_from_bytes(last), target(start)));
                         rest = tail;
                     }
                     _ => break,
@@ -76,7 +78,7 @@ impl CharacterMap {
     }
 }
 
-pub(super) fn code(bytes: &[u8]) -> u32 {
+pub(super) fn code_from_bytes(bytes: &[u8]) -> u32 {
     bytes.iter().fold(0, |code, &byte| (code << 8) | u32::from(byte))
 }
 
@@ -87,7 +89,11 @@ pub(super) fn code(bytes: &[u8]) -> u32 {
 )]
 fn target(token: &Token) -> Vec<u16> {
     match token {
-        Token::String(bytes) => bytes.chunks(2).take(256).map(|unit| code(unit) as u16).collect(),
+        Token::String(bytes) => bytes
+            .chunks(2)
+            .take(256)
+            .map(|unit| code_from_bytes(unit) as u16)
+            .collect(),
         Token::Number(id) => vec![*id as u16],
         _ => Vec::new(),
     }

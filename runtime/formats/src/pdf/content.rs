@@ -98,7 +98,7 @@ impl<'a> Interpreter<'a> {
         }
     }
 
-    pub(super) fn page(&mut self, page: PdfPage<'a>) -> Result<PdfPageContent> {
+    pub(super) fn read_page(&mut self, page: PdfPage<'a>) -> Result<PdfPageContent> {
         (self.fragments, self.unmapped, self.image_area) = Default::default();
         (self.open_forms, self.is_incomplete) = Default::default();
         let mut bytes = Vec::new();
@@ -110,7 +110,7 @@ impl<'a> Interpreter<'a> {
         // The values of form fields and typed comments.
         for annotation in items(self.document, page.dictionary, b"Annots") {
             if let Object::Dictionary(annotation) = annotation {
-                self.annotation(annotation, page.resources)?;
+                self.read_annotation(annotation, page.resources)?;
             }
         }
         Ok(PdfPageContent {
@@ -122,7 +122,11 @@ impl<'a> Interpreter<'a> {
         })
     }
 
-    fn annotation(&mut self, annotation: &'a Dictionary, resources: Option<&'a Dictionary>) -> Result<()> {
+    fn read_annotation(
+        &mut self,
+        annotation: &'a Dictionary,
+        resources: Option<&'a Dictionary>,
+    ) -> Result<()> {
         let [left, y, right, top] = numbers(self.document, annotation, b"Rect")[..] else {
             return Ok(());
         };
@@ -134,7 +138,7 @@ impl<'a> Interpreter<'a> {
             && let Some(Object::Stream(form)) = get(self.document, appearances, b"N")
         {
             let transform = translate(IDENTITY, left, y);
-            self.form(form, resources, GraphicsState { transform, ..INITIAL })?;
+            self.draw_xobject(form, resources, GraphicsState { transform, ..INITIAL })?;
         }
         if let Some(text) = value.filter(|_| self.fragments.glyphs == before) {
             self.budget.spend(text.len())?;
@@ -183,12 +187,12 @@ impl<'a> Interpreter<'a> {
                 (b"q", _) => saved.push(state),
                 (b"Q", _) => state = saved.pop().unwrap_or(state),
                 (b"Tf", [.., Token::Name(name), Token::Number(size)]) => {
-                    state.font = self.font(resource(b"Font", name))?;
+                    state.font = self.load_font(resource(b"Font", name))?;
                     state.size = *size;
                 }
                 (b"Tj" | b"TJ" | b"'" | b"\"", _) => {
                     state.apply(operator, &operands);
-                    self.show(
+                    self.show_text(
                         &operands[if operator == b"\"" {
                             2.min(operands.len())
                         } else {
@@ -203,7 +207,7 @@ impl<'a> Interpreter<'a> {
                 }
                 (b"Do", [.., Token::Name(name)]) => {
                     if let Some(Object::Stream(stream)) = resource(b"XObject", name) {
-                        self.form(stream, resources, state)?;
+                        self.draw_xobject(stream, resources, state)?;
                     }
                 }
                 _ => state.apply(operator, &operands),
@@ -213,7 +217,7 @@ impl<'a> Interpreter<'a> {
         Ok(())
     }
 
-    fn font(&mut self, object: Option<&Object>) -> Result<Option<usize>> {
+    fn load_font(&mut self, object: Option<&Object>) -> Result<Option<usize>> {
         let Some(Object::Dictionary(dictionary)) = object else {
             return Ok(None);
         };
@@ -227,7 +231,7 @@ impl<'a> Interpreter<'a> {
     }
 
     /// Draws a form or an image.
-    fn form(
+    fn draw_xobject(
         &mut self,
         stream: &'a Stream,
         resources: Option<&'a Dictionary>,
@@ -267,7 +271,7 @@ impl<'a> Interpreter<'a> {
         Ok(())
     }
 
-    fn show(&mut self, operands: &[Token], state: &mut GraphicsState) {
+    fn show_text(&mut self, operands: &[Token], state: &mut GraphicsState) {
         let Some(font) = state.font.and_then(|index| self.fonts.get_mut(index)) else {
             self.is_incomplete = true;
             return;

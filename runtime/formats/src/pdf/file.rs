@@ -25,7 +25,8 @@ pub(super) struct PdfPage<'a> {
 
 /// Loads a file, and decrypts it if its user password is empty.
 pub(super) fn load(bytes: &[u8]) -> Result<Document> {
-    let parse = |bytes: &[u8]| Document::load_mem_with_options(bytes, LoadOptions::with_filter(prepare)).ok();
+    let parse =
+        |bytes: &[u8]| Document::load_mem_with_options(bytes, LoadOptions::with_filter(filter_object)).ok();
     let mut loaded = parse(bytes);
     if !loaded
         .as_ref()
@@ -37,7 +38,7 @@ pub(super) fn load(bytes: &[u8]) -> Result<Document> {
         {
             return Err(SkipReason::Encrypted);
         }
-        let repaired = with_new_index(bytes).and_then(|bytes| parse(&bytes));
+        let repaired = with_rebuilt_xref(bytes).and_then(|bytes| parse(&bytes));
         loaded = repaired
             .into_iter()
             .chain(loaded)
@@ -133,7 +134,7 @@ pub(super) fn unpack(stream: &Stream) -> Result<Vec<u8>> {
                     .map_err(damaged)?;
                 inflated
             }
-            b"ASCIIHexDecode" | b"AHx" => token::hexadecimal(&bytes),
+            b"ASCIIHexDecode" | b"AHx" => token::decode_hex(&bytes),
             other => {
                 let filter = Dictionary::from_iter([("Filter", Object::Name(other.to_vec()))]);
                 Stream::new(filter, bytes)
@@ -150,7 +151,7 @@ pub(super) fn unpack(stream: &Stream) -> Result<Vec<u8>> {
 
 /// Runs on each object while loading: drops image data, and unpacks object streams within the limit.
 #[expect(clippy::unnecessary_wraps, reason = "the loader defines the signature")]
-fn prepare(id: ObjectId, object: &mut Object) -> Option<(ObjectId, Object)> {
+fn filter_object(id: ObjectId, object: &mut Object) -> Option<(ObjectId, Object)> {
     let Object::Stream(stream) = object else {
         // The loader uses the returned object only for members of object streams, which are never streams.
         return Some((id, object.clone()));
@@ -182,7 +183,7 @@ fn is_complete(document: &Document) -> bool {
 
 /// Appends a cross-reference table of the objects that are actually in the file, as viewers do. A truncated file is not
 /// repaired.
-fn with_new_index(bytes: &[u8]) -> Option<Vec<u8>> {
+fn with_rebuilt_xref(bytes: &[u8]) -> Option<Vec<u8>> {
     let bytes = &bytes[memmem::find(bytes, b"%PDF-")?..];
     memmem::rfind(bytes, b"%%EOF")?;
     let mut offsets = BTreeMap::new();

@@ -87,7 +87,7 @@ impl Font {
         if let Some(Object::Dictionary(descendant)) = items(document, dictionary, b"DescendantFonts").first()
         {
             font.load_composite_widths(document, descendant);
-            let name = String::from_utf8_lossy(name_of(document, dictionary, b"Encoding"));
+            let name = String::from_utf8_lossy(get_name(document, dictionary, b"Encoding"));
             if let Some(map) = unpack(dictionary, b"Encoding")? {
                 font.codes = FontEncoding::Mapped(CharacterMap::parse(&map));
             } else if let Some((_, encoding)) = CJK_ENCODINGS.iter().find(|(part, _)| name.contains(part)) {
@@ -103,10 +103,10 @@ impl Font {
         font.widths = widths
             .map(|(code, width)| (code, (code, width * scale)))
             .collect();
-        let mut reduced = reduced(document, dictionary);
+        let mut reduced = reduce_font(document, dictionary);
         // Without a named encoding, the built-in encoding of the font program applies.
         if let Some(descriptor) = child(document, dictionary, b"FontDescriptor")
-            && name_of(document, &reduced, b"Encoding").is_empty()
+            && get_name(document, &reduced, b"Encoding").is_empty()
         {
             let mut programs = Dictionary::new();
             for key in ["FontFile", "FontFile3"] {
@@ -143,7 +143,7 @@ impl Font {
                 .unwrap_or_else(|| self.decode(bytes));
             return (self.bytes[usize::from(byte)].insert(glyph), 1);
         }
-        let code = cmap::code(bytes);
+        let code = cmap::code_from_bytes(bytes);
         if !self.wide.contains_key(&code) {
             self.wide.insert(code, self.decode(bytes));
         }
@@ -151,7 +151,7 @@ impl Font {
     }
 
     fn decode(&self, bytes: &[u8]) -> Glyph {
-        let code = cmap::code(bytes);
+        let code = cmap::code_from_bytes(bytes);
         let text = self
             .to_unicode
             .get(code)
@@ -165,7 +165,7 @@ impl Font {
         };
         let (text, width) = match &self.codes {
             FontEncoding::Simple(font, glyphs) => {
-                let probed = || glyphs.get_or_init(|| probe(font)).get(code as usize);
+                let probed = || glyphs.get_or_init(|| probe_glyphs(font)).get(code as usize);
                 let width = width(code).or_else(|| Some(probed()?.width).filter(|&width| width > 0.0));
                 (
                     text.or_else(|| probed()?.text.clone()),
@@ -221,7 +221,7 @@ fn id(object: &Object) -> Option<u32> {
     object.as_i64().ok()?.try_into().ok()
 }
 
-fn name_of<'a>(document: &'a Document, dictionary: &'a Dictionary, key: &[u8]) -> &'a [u8] {
+fn get_name<'a>(document: &'a Document, dictionary: &'a Dictionary, key: &[u8]) -> &'a [u8] {
     get(document, dictionary, key)
         .and_then(|it| it.as_name().ok())
         .unwrap_or_default()
@@ -238,17 +238,17 @@ fn standard_name(name: &[u8]) -> &[u8] {
 }
 
 /// Copies a simple font's name and encoding, without references and without the values that the library panics on.
-fn reduced(document: &Document, font: &Dictionary) -> Dictionary {
+fn reduce_font(document: &Document, font: &Dictionary) -> Dictionary {
     let known = |parent: &Dictionary, key: &[u8]| {
-        let name = name_of(document, parent, key);
+        let name = get_name(document, parent, key);
         matches!(name, b"WinAnsiEncoding" | b"MacRomanEncoding").then(|| Object::Name(name.to_vec()))
     };
-    let is_true_type = name_of(document, font, b"Subtype") == b"TrueType";
+    let is_true_type = get_name(document, font, b"Subtype") == b"TrueType";
     let mut reduced = Dictionary::from_iter([
         ("Subtype", if is_true_type { "TrueType" } else { "Type1" }.into()),
         (
             "BaseFont",
-            Object::Name(standard_name(name_of(document, font, b"BaseFont")).to_vec()),
+            Object::Name(standard_name(get_name(document, font, b"BaseFont")).to_vec()),
         ),
     ]);
     if let Some(encoding) = child(document, font, b"Encoding") {
@@ -268,7 +268,7 @@ fn reduced(document: &Document, font: &Dictionary) -> Dictionary {
 }
 
 /// Returns the glyphs of all codes. If the library fails on the font program, this retries without it.
-fn probe(font: &Dictionary) -> Vec<Glyph> {
+fn probe_glyphs(font: &Dictionary) -> Vec<Glyph> {
     let mut font = font.clone();
     let mut glyphs = show_all_codes(&font);
     if glyphs.len() < 256 && font.remove(b"FontDescriptor").is_some() {

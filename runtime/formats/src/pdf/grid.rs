@@ -29,7 +29,7 @@ pub(super) struct HorizontalSpan {
 }
 
 impl HorizontalSpan {
-    fn of(cell: Cell) -> Self {
+    fn from_cell(cell: Cell) -> Self {
         let spans = cell.iter().map(|line| Self {
             left: line.left,
             right: line.right,
@@ -66,7 +66,7 @@ pub(super) struct PdfTable {
 }
 
 /// Returns the tables of a page. A page that is one large table, but is not drawn row by row, is sorted by position.
-pub(super) fn tables(fragments: &mut Vec<Fragment>) -> Vec<PdfTable> {
+pub(super) fn find_tables(fragments: &mut Vec<Fragment>) -> Vec<PdfTable> {
     let drawn = tables_in_order(fragments);
     let covered = |tables: &[PdfTable]| {
         let large = tables
@@ -96,7 +96,7 @@ fn tables_in_order(fragments: &[Fragment]) -> Vec<PdfTable> {
     let mut tables = Vec::new();
     let mut start = 0;
     while start < fragments.len() {
-        let header = row(&fragments[start..], 3);
+        let header = read_row(&fragments[start..], 3);
         // Lines above the other cells are a caption, not part of the first cell.
         let is_caption = header
             .iter()
@@ -106,7 +106,7 @@ fn tables_in_order(fragments: &[Fragment]) -> Vec<PdfTable> {
         let table = if is_caption {
             None
         } else {
-            table(fragments, start, header)
+            read_table(fragments, start, header)
         };
         start = table.as_ref().map_or(start + skipped, |table| table.range.end);
         tables.extend(table);
@@ -114,14 +114,17 @@ fn tables_in_order(fragments: &[Fragment]) -> Vec<PdfTable> {
     tables
 }
 
-fn table<'a>(fragments: &'a [Fragment], start: usize, header: Vec<Cell<'a>>) -> Option<PdfTable> {
+fn read_table<'a>(fragments: &'a [Fragment], start: usize, header: Vec<Cell<'a>>) -> Option<PdfTable> {
     let is_prose = header
         .iter()
         .any(|cell| cell[0].text.len() > HEADER_LINE_BYTES_MAX);
     if header.len() < 2 || is_prose || is_list_item(&header) {
         return None;
     }
-    let mut columns: Vec<HorizontalSpan> = header.iter().map(|cell| HorizontalSpan::of(cell)).collect();
+    let mut columns: Vec<HorizontalSpan> = header
+        .iter()
+        .map(|cell| HorizontalSpan::from_cell(cell))
+        .collect();
     let mut end = start + fragment_count(&header);
     let mut rows = vec![header];
     let mut gap_max = 0.0_f64;
@@ -130,7 +133,7 @@ fn table<'a>(fragments: &'a [Fragment], start: usize, header: Vec<Cell<'a>>) -> 
     // The row count, end index and columns of the table as of its last regular row.
     let mut complete = (rows.len(), end, columns.clone());
     while let (Some(above), Some(first)) = (rows.last(), fragments.get(end)) {
-        let next = row(&fragments[end..], CELL_LINES_MAX);
+        let next = read_row(&fragments[end..], CELL_LINES_MAX);
         let top = next.iter().map(|cell| cell[0].y).fold(f64::MIN, f64::max);
         let gap = (bottom(above) - top) / first.size;
         // A row with a single cell may be a label within the table, but only if it follows the table's row
@@ -144,7 +147,7 @@ fn table<'a>(fragments: &'a [Fragment], start: usize, header: Vec<Cell<'a>>) -> 
         let is_near = (0.5..if is_label { spacing } else { 4.0 }).contains(&gap);
         let is_row = is_near && next.len() + above.len() > 2 && !(is_list_item(&next) && rows[0].len() > 2);
         end += fragment_count(&next);
-        match with_row(&columns, &rows[..=regular], &next) {
+        match widen_columns(&columns, &rows[..=regular], &next) {
             Some(widened) if is_row && next.len() > 1 => {
                 columns = widened;
                 regular = rows.len();
@@ -161,14 +164,14 @@ fn table<'a>(fragments: &'a [Fragment], start: usize, header: Vec<Cell<'a>>) -> 
     rows.truncate(count);
     merge_complementary(&mut columns, &rows);
     let column_of = |cell: Cell| {
-        let left = HorizontalSpan::of(cell).left;
+        let left = HorizontalSpan::from_cell(cell).left;
         columns
             .partition_point(|it| it.right <= left)
             .min(columns.len() - 1)
     };
     let text = |row: &Vec<Cell>, column: usize| {
         let cells = row.iter().filter(|cell| column_of(cell) == column);
-        prose::joined(cells.flat_map(|cell| cell.iter()), &[])
+        prose::join_lines(cells.flat_map(|cell| cell.iter()), &[])
     };
     let rows: Vec<Vec<String>> = rows
         .iter()
@@ -182,7 +185,7 @@ fn table<'a>(fragments: &'a [Fragment], start: usize, header: Vec<Cell<'a>>) -> 
 }
 
 /// Returns the cells of the row at the start of `fragments`. Its first cell has at most `first_lines_max` lines.
-fn row(fragments: &[Fragment], first_lines_max: usize) -> Vec<Cell<'_>> {
+fn read_row(fragments: &[Fragment], first_lines_max: usize) -> Vec<Cell<'_>> {
     let mut cells: Vec<Cell> = Vec::new();
     let mut rest = fragments;
     while let Some(first) = rest.first()
@@ -190,7 +193,7 @@ fn row(fragments: &[Fragment], first_lines_max: usize) -> Vec<Cell<'_>> {
     {
         let floor = cells
             .last()
-            .map_or(f64::MIN, |cell| HorizontalSpan::of(cell).right);
+            .map_or(f64::MIN, |cell| HorizontalSpan::from_cell(cell).right);
         // A short cell may be centred in its row or at its bottom, so a neighbour can start well above it.
         let is_level =
             (bottom(&cells) - 0.9 * first.size..fragments[0].y + 8.0 * first.size).contains(&first.y);
@@ -201,7 +204,8 @@ fn row(fragments: &[Fragment], first_lines_max: usize) -> Vec<Cell<'_>> {
             let distance = (pair[0].y - pair[1].y) / pair[0].size;
             (0.6..2.2).contains(&distance)
                 && pair[1].left > floor
-                && HorizontalSpan::of(&pair[..1]).is_aligned_with(HorizontalSpan::of(&pair[1..]))
+                && HorizontalSpan::from_cell(&pair[..1])
+                    .is_aligned_with(HorizontalSpan::from_cell(&pair[1..]))
         };
         let lines_max = if cells.is_empty() {
             first_lines_max
@@ -232,7 +236,11 @@ fn fragment_count(row: &[Cell]) -> usize {
 
 /// Returns the columns widened to include `row`, or `None` if a cell bridges two columns, two cells share a column, or
 /// most cells are not aligned.
-fn with_row(columns: &[HorizontalSpan], rows: &[Vec<Cell>], row: &[Cell]) -> Option<Vec<HorizontalSpan>> {
+fn widen_columns(
+    columns: &[HorizontalSpan],
+    rows: &[Vec<Cell>],
+    row: &[Cell],
+) -> Option<Vec<HorizontalSpan>> {
     let mut columns = columns.to_vec();
     let mut last = None;
     let mut aligned = 0;
@@ -241,9 +249,9 @@ fn with_row(columns: &[HorizontalSpan], rows: &[Vec<Cell>], row: &[Cell]) -> Opt
             .into_iter()
             .chain(rows.last())
             .flatten()
-            .map(|cell| HorizontalSpan::of(cell))
+            .map(|cell| HorizontalSpan::from_cell(cell))
     };
-    for span in row.iter().map(|cell| HorizontalSpan::of(cell)) {
+    for span in row.iter().map(|cell| HorizontalSpan::from_cell(cell)) {
         aligned += usize::from(references().any(|other| other.is_aligned_with(span)));
         let index = columns.partition_point(|column| column.right <= span.left);
         match columns[index..]
@@ -259,7 +267,7 @@ fn with_row(columns: &[HorizontalSpan], rows: &[Vec<Cell>], row: &[Cell]) -> Opt
     }
     // A centred header is aligned with none of the cells below it. It has as many cells, or one fewer if the row labels
     // have no heading.
-    let unnamed = usize::from(columns[0].right <= HorizontalSpan::of(rows[0][0]).left);
+    let unnamed = usize::from(columns[0].right <= HorizontalSpan::from_cell(rows[0][0]).left);
     let is_like_header = rows.len() == 1
         && row.len() == rows[0].len() + unnamed
         && columns.len() == row.len()
@@ -270,7 +278,8 @@ fn with_row(columns: &[HorizontalSpan], rows: &[Vec<Cell>], row: &[Cell]) -> Opt
 /// Merges adjacent columns if no row fills both, such as a left-aligned header and its right-aligned numbers.
 fn merge_complementary(columns: &mut Vec<HorizontalSpan>, rows: &[Vec<Cell>]) {
     let fills = |row: &[Cell], column: HorizontalSpan| {
-        row.iter().any(|cell| HorizontalSpan::of(cell).overlaps(column))
+        row.iter()
+            .any(|cell| HorizontalSpan::from_cell(cell).overlaps(column))
     };
     columns.dedup_by(|right, left| {
         let merges = !rows.iter().any(|row| fills(row, *left) && fills(row, *right));

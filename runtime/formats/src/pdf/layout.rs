@@ -32,7 +32,7 @@ impl Layout {
         let main_size = main_size(&fragments);
         let mut open_table = self.open_table.take();
         let mut start = 0;
-        for mut table in grid::tables(&mut fragments) {
+        for mut table in grid::find_tables(&mut fragments) {
             let before = &fragments[start..table.range.start];
             self.write_prose(before, main_size, text)?;
             // Only a running header and footer may come between the two parts of a table.
@@ -63,13 +63,13 @@ impl Layout {
         text.start_table();
         let has_header = !is_data(&table.rows[0]) && !crate::table::starts_with_data(&table.rows);
         if has_header && crate::table::is_header_doubtful(&table.rows) {
-            text.paragraph(crate::table::DOUBTFUL_HEADER)?;
+            text.write_paragraph(crate::table::DOUBTFUL_HEADER)?;
         }
         for row in &table.rows {
             if has_header {
-                text.row(row)?;
+                text.write_row(row)?;
             } else {
-                text.paragraph(&row.join(" | "))?;
+                text.write_paragraph(&row.join(" | "))?;
             }
         }
         let is_last = has_header
@@ -81,22 +81,22 @@ impl Layout {
     }
 
     fn write_prose(&mut self, fragments: &[Fragment], main_size: f64, text: &mut TextBuilder) -> Result<()> {
-        let lines = prose::lines(fragments);
+        let lines = prose::join_fragments(fragments);
         for (index, paragraph) in prose::paragraphs(&lines).into_iter().enumerate() {
-            let content = prose::joined(paragraph.iter(), &lines);
+            let content = prose::join_lines(paragraph.iter(), &lines);
             let is_title = content.len() <= HEADING_BYTES_MAX && !content.ends_with(['.', ',', '。']);
             let level = HEADING_RATIOS
                 .iter()
                 .position(|ratio| is_title && paragraph[0].size >= ratio * main_size);
             let last_line = self.last_line.take().filter(|_| index == 0);
             if let Some(level) = level {
-                text.heading(level + 1, &content)?;
+                text.write_heading(level + 1, &content)?;
                 continue;
             }
             if last_line.is_some_and(|last| prose::continues_sentence(&last, &content)) {
                 text.continue_paragraph(&content)?;
             } else {
-                text.paragraph(&content)?;
+                text.write_paragraph(&content)?;
             }
             // A short line is more likely a footer than an interrupted sentence.
             self.last_line = paragraph

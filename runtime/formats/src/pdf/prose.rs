@@ -11,7 +11,7 @@ const COMPOUND_STARTS: &[&str] = &[
 ];
 
 /// Joins the fragments that follow each other on a line.
-pub(super) fn lines(fragments: &[Fragment]) -> Vec<Fragment> {
+pub(super) fn join_fragments(fragments: &[Fragment]) -> Vec<Fragment> {
     let same_line = |last: &Fragment, next: &Fragment| next.is_on_line_of(last) && next.left > last.left;
     let line = |fragments: &[Fragment]| {
         let last = &fragments[fragments.len() - 1];
@@ -34,7 +34,7 @@ pub(super) fn paragraphs(lines: &[Fragment]) -> Vec<&[Fragment]> {
     for end in 1..=lines.len() {
         if lines
             .get(end)
-            .is_none_or(|next| !continues(&lines[start..end], next, lines.get(end + 1)))
+            .is_none_or(|next| !continues_paragraph(&lines[start..end], next, lines.get(end + 1)))
         {
             paragraphs.push(&lines[start..end]);
             start = end;
@@ -44,7 +44,7 @@ pub(super) fn paragraphs(lines: &[Fragment]) -> Vec<&[Fragment]> {
 }
 
 /// Joins lines with spaces, and undoes hyphenation. `page` is searched for other uses of a hyphenated word.
-pub(super) fn joined<'a>(lines: impl Iterator<Item = &'a Fragment>, page: &[Fragment]) -> String {
+pub(super) fn join_lines<'a>(lines: impl Iterator<Item = &'a Fragment>, page: &[Fragment]) -> String {
     let mut text = String::new();
     for line in lines {
         let stem = text
@@ -104,7 +104,7 @@ fn starts_item(text: &str) -> bool {
     text.split_once(' ').is_some_and(|(word, _)| is_list_marker(word))
 }
 
-fn continues(paragraph: &[Fragment], next: &Fragment, after: Option<&Fragment>) -> bool {
+fn continues_paragraph(paragraph: &[Fragment], next: &Fragment, after: Option<&Fragment>) -> bool {
     let last = &paragraph[paragraph.len() - 1];
     if (last.size - next.size).abs() > 0.12 * last.size || next.text.split(' ').next().is_some_and(is_bullet)
     {

@@ -39,7 +39,7 @@ impl<'a> PdfTokenizer<'a> {
         self.bytes.get(self.at..).unwrap_or_default()
     }
 
-    fn word(&mut self) -> &'a [u8] {
+    fn read_word(&mut self) -> &'a [u8] {
         let start = self.at;
         while self.at < self.bytes.len()
             && !matches!(
@@ -52,7 +52,7 @@ impl<'a> PdfTokenizer<'a> {
         &self.bytes[start..self.at]
     }
 
-    fn literal(&mut self) -> Vec<u8> {
+    fn read_literal(&mut self) -> Vec<u8> {
         let mut string = Vec::new();
         let mut depth = 1_usize;
         while self.at < self.bytes.len() {
@@ -60,7 +60,7 @@ impl<'a> PdfTokenizer<'a> {
             self.at += 1;
             match byte {
                 b'\\' => {
-                    string.extend(self.escaped());
+                    string.extend(self.read_escape());
                     continue;
                 }
                 b'(' => depth += 1,
@@ -73,7 +73,7 @@ impl<'a> PdfTokenizer<'a> {
         string
     }
 
-    fn escaped(&mut self) -> Option<u8> {
+    fn read_escape(&mut self) -> Option<u8> {
         let rest = self.rest();
         let digits = rest
             .iter()
@@ -121,16 +121,16 @@ impl<'a> Iterator for PdfTokenizer<'a> {
                 b'<' => {
                     let digits = &self.rest()[..memchr::memchr(b'>', self.rest())?];
                     self.at += digits.len();
-                    Token::String(hexadecimal(digits))
+                    Token::String(decode_hex(digits))
                 }
-                b'(' => Token::String(self.literal()),
+                b'(' => Token::String(self.read_literal()),
                 b'[' => Token::ArrayStart,
                 b']' => Token::ArrayEnd,
-                b'/' => Token::Name(name(self.word())),
+                b'/' => Token::Name(decode_name(self.read_word())),
                 _ => {
                     self.at -= 1;
-                    let word = self.word();
-                    number(word).map_or(Token::Operator(word), Token::Number)
+                    let word = self.read_word();
+                    parse_number(word).map_or(Token::Operator(word), Token::Number)
                 }
             });
         }
@@ -138,7 +138,7 @@ impl<'a> Iterator for PdfTokenizer<'a> {
     }
 }
 
-pub(super) fn hexadecimal(text: &[u8]) -> Vec<u8> {
+pub(super) fn decode_hex(text: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(text.len() / 2);
     let mut is_high = true;
     for &letter in text {
@@ -156,17 +156,17 @@ pub(super) fn hexadecimal(text: &[u8]) -> Vec<u8> {
     bytes
 }
 
-fn name(word: &[u8]) -> Vec<u8> {
+fn decode_name(word: &[u8]) -> Vec<u8> {
     let mut pieces = word.split(|&byte| byte == b'#');
     let mut name = pieces.next().unwrap_or_default().to_vec();
     for piece in pieces {
         let (digits, rest) = piece.split_at(piece.len().min(2));
-        name.extend(hexadecimal(digits).iter().chain(rest));
+        name.extend(decode_hex(digits).iter().chain(rest));
     }
     name
 }
 
-fn number(word: &[u8]) -> Option<f64> {
+fn parse_number(word: &[u8]) -> Option<f64> {
     let mut value = 0.0;
     let mut divisor = 1.0;
     let mut step = 1.0;

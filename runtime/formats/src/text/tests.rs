@@ -35,7 +35,7 @@ fn content_never_becomes_markup() {
         TextBlock::Paragraph("# 1 choice\n \n| pipe\u{1B}\nof\u{FB01}ce".to_owned()),
         TextBlock::Table(vec![vec!["a|b".to_owned(), String::new(), "c\nd".to_owned()]]),
     ];
-    text.blocks(&blocks).expect("within the limit");
+    text.write_blocks(&blocks).expect("within the limit");
     assert_eq!(
         text.finish(SkipReason::Empty).expect("text").text,
         "###### Two lines\n\n # 1 choice\n\n | pipe\noffice\n\n| a¦b |  | c d |"

@@ -24,7 +24,7 @@ fn answer(tree: &RangeHashTree, body: &[u8]) -> RepairReply {
 #[test]
 fn ranges_per_message_are_limited() {
     // One entry in each of the sixteen ranges below the top.
-    let theirs = RangeHashTree((0..16).map(|place| (child(0, 0, place), 1)).collect());
+    let theirs = RangeHashTree((0..16).map(|place| (child_prefix(0, 0, place), 1)).collect());
     let mut hashes = Vec::new();
     let mut range = Vec::new();
     theirs.put_hashes(&mut hashes, 0, 0);

@@ -87,7 +87,7 @@ fn fill(left: &mut Side) {
     {
         let signal = signal(u32::try_from(number).expect("small"), share);
         let id = signal.id;
-        let scope = ScopeId::of(&signal.scope);
+        let scope = ScopeId::from_path(&signal.scope);
         writer.claim_if_new(&mut left.replica, signal);
         for (family, runs) in [(1, 20), (2, 2)] {
             let key = CellKey {
@@ -183,7 +183,7 @@ fn public_signal_is_shared_only_once_proven_useful() {
     let shared = signal(1, Visibility::Public);
     let key = CellKey {
         signal: shared.id,
-        scope: ScopeId::of(&shared.scope),
+        scope: ScopeId::from_path(&shared.scope),
         bundle: BundleClass::default(),
     };
     let mut writer = FactWriter::resume(&left.replica, FactOrigin { tenant: 1, node: 1 }, 0);
@@ -309,7 +309,7 @@ fn a_fast_origin_is_throttled_without_loss() {
     let b = peer(2, &[1], &[]);
     let mut left = side(a.clone(), b.clone());
     let mut right = side(b, a);
-    let bytes = encoded_bytes(&Fact::Cell {
+    let bytes = encoded_size_bound(&Fact::Cell {
         origin: FactOrigin { tenant: 1, node: 1 },
         key: key(0),
         cell: EvidenceCell::default(),

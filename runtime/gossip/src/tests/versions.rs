@@ -208,7 +208,7 @@ impl Row {
     fn join(&mut self) {
         let facts: Vec<Fact> = self.members[1].replica.facts().collect();
         let snapshot = codec::encode_snapshot(&facts);
-        for fact in codec::read_snapshot(&snapshot).expect("it is whole") {
+        for fact in codec::decode_snapshot(&snapshot).expect("it is whole") {
             self.members[2].replica.merge(fact, self.now);
         }
         self.up = 3;

@@ -55,7 +55,7 @@ pub(super) async fn read(
     let message = match serde_json::from_str(&text) {
         Ok(error @ ServerJsonRpcMessage::Error(_)) if !matches!(status.as_u16(), 401 | 403) => error,
         _ if status.is_success() => responses::read(text.trim_start_matches('\u{feff}'), id)
-            .unwrap_or_else(|| responses::invalid(id, "it does not answer the request")),
+            .unwrap_or_else(|| responses::invalid_response(id, "it does not answer the request")),
         _ if status.is_server_error() => return Err(overload.into()),
         _ => {
             return Err(HttpError::UnexpectedServerResponse(
@@ -73,7 +73,7 @@ fn event_stream(response: Response, id: &RequestId, bytes_max: usize) -> PostRes
         Ok(chunk) if count.fetch_add(chunk.len(), Ordering::Relaxed) > bytes_max => Err(too_large(bytes_max)),
         chunk => chunk.map_err(io::Error::other),
     });
-    let failure = json!(responses::invalid(id, &too_large(bytes_max).to_string())).to_string();
+    let failure = json!(responses::invalid_response(id, &too_large(bytes_max).to_string())).to_string();
     let events = SseStream::from_bytes_stream(chunks).map(move |event| {
         match (event, since_event.swap(0, Ordering::Relaxed)) {
             // Send an error response instead, because after a stream error rmcp would try to resume the stream.

@@ -27,9 +27,9 @@ const ROUNDS_MAX: usize = 10;
 const MESSAGE_CHARS_MAX: usize = 800;
 
 /// Cancels a request when it is dropped before the response.
-struct Cancellation(Option<(Peer<RoleClient>, RequestId)>);
+struct CancelOnDrop(Option<(Peer<RoleClient>, RequestId)>);
 
-impl Drop for Cancellation {
+impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         if let Some((peer, id)) = self.0.take()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
@@ -63,7 +63,9 @@ pub(super) async fn call(
         match result["resultType"].as_str() {
             Some("input_required") => {}
             Some("task") => {
-                return WriteOutcome::Unknown(reporter.failure("started a task, which is not supported"));
+                return WriteOutcome::Unknown(
+                    reporter.describe_failure("started a task, which is not supported"),
+                );
             }
             _ if result["isError"] == true => {
                 // The protocol does not guarantee that a failed write changed nothing.
@@ -82,13 +84,13 @@ pub(super) async fn call(
             let asked = &request["params"];
             if request["method"] != "elicitation/create" || !asked["requestedSchema"].is_object() {
                 return WriteOutcome::NoEffect(
-                    reporter.failure("needs a kind of input that is not supported"),
+                    reporter.describe_failure("needs a kind of input that is not supported"),
                 );
             }
-            let name = answer_name(asked);
+            let name = answer_argument_name(asked);
             let Some(answer) = arguments.get(&name) else {
                 let message = reporter.redact(asked["message"].as_str().unwrap_or_default());
-                return WriteOutcome::Asks(reporter.redact(&question(
+                return WriteOutcome::Asks(reporter.redact(&format_question(
                     &call.server.name,
                     &message,
                     asked,
@@ -100,7 +102,9 @@ pub(super) async fn call(
         params.input_responses = Some(responses).filter(|responses| !responses.is_empty());
         params.request_state = result["requestState"].as_str().map(str::to_owned);
     }
-    WriteOutcome::NoEffect(reporter.failure(&format!("still asked for input after {ROUNDS_MAX} rounds")))
+    WriteOutcome::NoEffect(
+        reporter.describe_failure(&format!("still asked for input after {ROUNDS_MAX} rounds")),
+    )
 }
 
 /// Sends one request. Each progress notification resets its timeout.
@@ -111,7 +115,7 @@ async fn request(connection: &McpConnection, params: CallToolRequestParams) -> R
         .peer()
         .send_request_with_option(request, options)
         .await?;
-    let mut cancellation = Cancellation(Some((connection.peer().clone(), handle.id.clone())));
+    let mut cancellation = CancelOnDrop(Some((connection.peer().clone(), handle.id.clone())));
     let response = handle.await_response().await;
     cancellation.0 = None;
     serde_json::to_value(response?).map_err(|_| ServiceError::UnexpectedResponse)
@@ -126,24 +130,24 @@ fn failure_outcome(connection: &McpConnection, error: &ServiceError) -> WriteOut
     ];
     connection.invalidate_tools();
     match error {
-        ServiceError::McpError(error) if rejections.contains(&error.code) => {
-            WriteOutcome::NoEffect(reporter.failure(&format!("rejected the call: {}", error.message)))
-        }
-        ServiceError::Timeout { timeout } => WriteOutcome::Unknown(reporter.failure(&format!(
+        ServiceError::McpError(error) if rejections.contains(&error.code) => WriteOutcome::NoEffect(
+            reporter.describe_failure(&format!("rejected the call: {}", error.message)),
+        ),
+        ServiceError::Timeout { timeout } => WriteOutcome::Unknown(reporter.describe_failure(&format!(
             "sent neither a result nor progress for {} s, which is its `silence_seconds_max`",
             timeout.as_secs()
         ))),
-        error => reporter.outcome("failed during the call", error, WriteOutcome::Unknown),
+        error => reporter.error_outcome("failed during the call", error, WriteOutcome::Unknown),
     }
 }
 
-fn answer_name(asked: &Value) -> String {
+fn answer_argument_name(asked: &Value) -> String {
     let question = canonical_json(&json!([asked["message"], asked["requestedSchema"]]));
     let digest = Digest::of(question.as_bytes()).to_string();
     format!("{ANSWER_PREFIX}{}", &digest[digest.len() - 16..])
 }
 
-fn question(server: &str, message: &str, asked: &Value, name: &str) -> String {
+fn format_question(server: &str, message: &str, asked: &Value, name: &str) -> String {
     let message: String = message.chars().take(MESSAGE_CHARS_MAX).collect();
     format!(
         "the MCP server `{server}` asks: {message} (to answer, approve with `--set {name}=JSON`, an object with these fields: {})",

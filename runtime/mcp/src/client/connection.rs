@@ -26,7 +26,7 @@ use rmcp::transport::StreamableHttpClientTransport;
 use rmcp::{ClientHandler, Peer, RoleClient};
 use serde_json::{Value, json};
 
-use super::Ports;
+use super::ClientDependencies;
 use super::http::{McpRejection, SessionClient, classify_rejection, root_cause};
 use super::launch::{LaunchedServer, blocked, launch};
 use super::oauth::Authorizer;
@@ -34,7 +34,7 @@ use super::pipes::{Pipes, Symptom};
 
 /// The handshake timeout, unless the server's `silence_seconds_max` is longer. It includes ten seconds for an older
 /// server that ignores the current revision's handshake.
-const HANDSHAKE_MAX: Duration = Duration::from_mins(1);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The time for which a cached tool list is trusted for reads. The current revision sends no unsolicited change
 /// notifications.
@@ -45,7 +45,7 @@ const PAGES_MAX: usize = 100;
 const LIST_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The [`fingerprint`] of each tool of a server, by name.
-pub(super) type Tools = Arc<BTreeMap<String, Digest>>;
+pub(super) type ToolFingerprints = Arc<BTreeMap<String, Digest>>;
 
 /// Returns a digest of a tool's description and argument schema, which the model sees.
 pub(super) fn fingerprint(description: &str, arguments: &Value) -> Digest {
@@ -55,13 +55,13 @@ pub(super) fn fingerprint(description: &str, arguments: &Value) -> Digest {
 /// An open connection. Dropping it ends a stdio server.
 pub(super) struct McpConnection {
     service: RunningService<RoleClient, McpClientHandler>,
-    pub(super) reporter: Reporter,
+    pub(super) reporter: FailureReporter,
     pub(super) silence_max: Duration,
     /// Redacts only credentials. A tool list must not depend on the other variables, which differ between machines.
     credentials: Redactor,
     clock: SystemClock,
     /// The latest list, and when it was requested.
-    tools: Mutex<Option<(Duration, Tools)>>,
+    tools: Mutex<Option<(Duration, ToolFingerprints)>>,
     /// Whether the server may remember earlier calls, because it is a process of this connection or has issued a
     /// session id.
     has_session: Arc<AtomicBool>,
@@ -69,14 +69,14 @@ pub(super) struct McpConnection {
 
 /// Describes a server's failures, and redacts the secrets that it was given.
 #[derive(Clone)]
-pub(super) struct Reporter {
+pub(super) struct FailureReporter {
     server: Arc<McpServer>,
     symptom: Symptom,
     redactor: Arc<Redactor>,
     authorizer: Option<Arc<Authorizer>>,
 }
 
-impl Reporter {
+impl FailureReporter {
     pub(super) fn redact(&self, text: &str) -> String {
         let text = self.redactor.redact(text);
         let token = self
@@ -89,7 +89,7 @@ impl Reporter {
     }
 
     /// Describes a failure, adding a stdio server's last exit or stray output.
-    pub(super) fn failure(&self, what: &str) -> String {
+    pub(super) fn describe_failure(&self, what: &str) -> String {
         let symptom = self.symptom.get().map(|symptom| format!("; {symptom}"));
         self.redact(&format!(
             "the MCP server `{}` {what}{}",
@@ -100,13 +100,13 @@ impl Reporter {
 
     /// Converts a request's error into an outcome. If the error is not a known rejection, `otherwise` builds
     /// the outcome from its description.
-    pub(super) fn outcome(
+    pub(super) fn error_outcome(
         &self,
         what: &str,
         error: &(dyn Error + 'static),
         otherwise: fn(String) -> WriteOutcome,
     ) -> WriteOutcome {
-        let detail = self.error(what, error);
+        let detail = self.describe_error(what, error);
         match classify_rejection(error) {
             Some(McpRejection::Later(wait)) => WriteOutcome::Later { detail, wait },
             Some(McpRejection::SessionEnded) => WriteOutcome::NotSent(detail),
@@ -144,20 +144,20 @@ impl Reporter {
     }
 
     /// Describes an error of the protocol or the transport.
-    fn error(&self, what: &str, error: &(dyn Error + 'static)) -> String {
+    fn describe_error(&self, what: &str, error: &(dyn Error + 'static)) -> String {
         if self
             .symptom
             .get()
             .is_some_and(|symptom| !symptom.starts_with("it printed"))
         {
-            return self.failure(what);
+            return self.describe_failure(what);
         }
-        self.failure(&format!("{what}: {}", root_cause(error)))
+        self.describe_failure(&format!("{what}: {}", root_cause(error)))
     }
 }
 
 struct McpClientHandler {
-    reporter: Reporter,
+    reporter: FailureReporter,
     is_list_stale: AtomicBool,
 }
 
@@ -189,7 +189,7 @@ impl ClientHandler for McpClientHandler {
 
 impl McpConnection {
     pub(super) async fn open(
-        ports: &Ports,
+        ports: &ClientDependencies,
         server: &McpServer,
         files: &Arc<ProgramFiles>,
         tenant: &TenantId,
@@ -202,7 +202,7 @@ impl McpConnection {
     }
 
     async fn open_with(
-        ports: &Ports,
+        ports: &ClientDependencies,
         server: &McpServer,
         files: &Arc<ProgramFiles>,
         tenant: &TenantId,
@@ -216,7 +216,7 @@ impl McpConnection {
         let secrets = secrets
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()));
-        let reporter = Reporter {
+        let reporter = FailureReporter {
             server: Arc::new(server.clone()),
             symptom: Symptom::default(),
             authorizer: launched.authorizer(),
@@ -228,7 +228,7 @@ impl McpConnection {
         };
         let is_first = matches!(lifecycle, ClientLifecycleMode::Auto { .. });
         let silence_max = Duration::from_secs(server.silence_seconds_max.into());
-        let limit = HANDSHAKE_MAX.max(silence_max);
+        let limit = HANDSHAKE_TIMEOUT.max(silence_max);
         let has_session = Arc::new(AtomicBool::new(matches!(launched, LaunchedServer::Process(_))));
         let handshake = async {
             match launched {
@@ -256,13 +256,15 @@ impl McpConnection {
             Ok(Err(error)) if is_first && let Some(other) = fallback_handshake(&error) => {
                 return Box::pin(Self::open_with(ports, server, files, tenant, other)).await;
             }
-            Ok(Err(error)) => return Err(reporter.outcome("is unavailable", &error, WriteOutcome::NotSent)),
+            Ok(Err(error)) => {
+                return Err(reporter.error_outcome("is unavailable", &error, WriteOutcome::NotSent));
+            }
             Err(_) => {
                 let what = format!(
                     "did not start within {} s: raise its `silence_seconds_max`",
                     limit.as_secs()
                 );
-                return Err(WriteOutcome::NotSent(reporter.failure(&what)));
+                return Err(WriteOutcome::NotSent(reporter.describe_failure(&what)));
             }
         };
         service
@@ -296,7 +298,7 @@ impl McpConnection {
     }
 
     /// Returns the server's tools, from the cache if it is recent and `must_be_new` is false.
-    pub(super) async fn tools(&self, must_be_new: bool) -> Result<Tools, WriteOutcome> {
+    pub(super) async fn tools(&self, must_be_new: bool) -> Result<ToolFingerprints, WriteOutcome> {
         let lock = || self.tools.lock().unwrap_or_else(PoisonError::into_inner);
         let is_stale = self
             .service
@@ -319,7 +321,7 @@ impl McpConnection {
 
     /// Fetches the server's tool list.
     pub(super) async fn list(&self) -> Result<BTreeMap<String, ListedTool>, WriteOutcome> {
-        let failed = |what| WriteOutcome::NotSent(self.reporter.failure(what));
+        let failed = |what| WriteOutcome::NotSent(self.reporter.describe_failure(what));
         let mut tools = BTreeMap::new();
         let mut cursor = None;
         let mut bytes = 0;
@@ -329,7 +331,7 @@ impl McpConnection {
             let page = page.map_err(|_| failed("did not list its tools in time"))?;
             let page = page.map_err(|error| {
                 self.reporter
-                    .outcome("did not list its tools", &error, WriteOutcome::NotSent)
+                    .error_outcome("did not list its tools", &error, WriteOutcome::NotSent)
             })?;
             for tool in page.tools {
                 let schema = serde_json::to_string(&tool.input_schema).unwrap_or_default();

@@ -26,7 +26,7 @@ use tokio::sync::SetOnce;
 use super::call_response;
 use super::oauth::Authorizer;
 use super::responses;
-use super::revision::for_revision;
+use super::revision::adjust_capabilities;
 
 type HttpError = StreamableHttpError<reqwest::Error>;
 type Headers = HashMap<HeaderName, HeaderValue>;
@@ -47,7 +47,7 @@ pub(super) enum McpRejection {
 
 /// Returns a policy that follows only same-origin redirects that preserve the request, because the headers contain
 /// secrets.
-pub(super) fn redirects() -> Policy {
+pub(super) fn redirect_policy() -> Policy {
     Policy::custom(|attempt| {
         let origin = attempt.url().origin();
         if matches!(attempt.status().as_u16(), 307 | 308)
@@ -66,7 +66,7 @@ pub(super) fn redirects() -> Policy {
 
 /// Classifies an error as a rejection, if it is one.
 pub(super) fn classify_rejection(error: &(dyn Error + 'static)) -> Option<McpRejection> {
-    match innermost(error).downcast_ref::<HttpError>()? {
+    match innermost_error(error).downcast_ref::<HttpError>()? {
         HttpError::SessionExpired => Some(McpRejection::SessionEnded),
         HttpError::AuthRequired(_) | HttpError::Auth(AuthError::AuthorizationRequired) => {
             Some(McpRejection::Unauthorized(None))
@@ -95,7 +95,7 @@ pub(super) fn classify_rejection(error: &(dyn Error + 'static)) -> Option<McpRej
 
 /// Returns the message of an error's root cause, which the errors of rmcp's transports hide behind type names.
 pub(super) fn root_cause(error: &(dyn Error + 'static)) -> String {
-    let error = innermost(error);
+    let error = innermost_error(error);
     let error: &dyn Error = match error.downcast_ref::<HttpError>() {
         Some(HttpError::Client(error)) => error,
         _ => error,
@@ -132,7 +132,7 @@ fn repair_response(
 
     match response {
         // With a standalone event stream, the response may still arrive there.
-        Accepted if !has_stream => Json(responses::invalid(&id, "it has no body"), None),
+        Accepted if !has_stream => Json(responses::invalid_response(&id, "it has no body"), None),
         Json(ServerJsonRpcMessage::Error(error), session) => {
             Json(ServerJsonRpcMessage::error(error.error, Some(id)), session)
         }
@@ -140,7 +140,7 @@ fn repair_response(
             let message = responses::read(&json!(message).to_string(), &id)
                 .filter(|message| responses::response_id(message).is_some());
             Json(
-                message.unwrap_or_else(|| responses::invalid(&id, "it does not answer the request")),
+                message.unwrap_or_else(|| responses::invalid_response(&id, "it does not answer the request")),
                 session,
             )
         }
@@ -157,11 +157,13 @@ fn repair_response(
     }
 }
 
-fn innermost<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
+fn innermost_error<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
     match (error.downcast_ref(), error.downcast_ref()) {
-        (Some(ClientInitializeError::LegacyFallbackFailed { fallback, .. }), _) => innermost(&**fallback),
+        (Some(ClientInitializeError::LegacyFallbackFailed { fallback, .. }), _) => {
+            innermost_error(&**fallback)
+        }
         (Some(ClientInitializeError::TransportError { error, .. }), _)
-        | (_, Some(ServiceError::TransportSend(error))) => innermost(&*error.error),
+        | (_, Some(ServiceError::TransportSend(error))) => innermost_error(&*error.error),
         _ => error,
     }
 }
@@ -244,7 +246,7 @@ impl StreamableHttpClient for SessionClient {
         limits: StreamableHttpResponseLimits,
     ) -> Result<StreamableHttpPostResponse, HttpError> {
         self.has_session.fetch_or(session.is_some(), Ordering::Relaxed);
-        let message = for_revision(message);
+        let message = adjust_capabilities(message);
         let post = |token| {
             self.post(
                 Arc::clone(&uri),

@@ -16,9 +16,9 @@ use reqwest::Url;
 use reqwest::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use rmcp::transport::streamable_http_client::StreamableHttpClientTransportConfig;
 
-use super::address::endpoint;
+use super::address::parse_endpoint;
 use super::oauth::Authorizer;
-use super::{Package, Ports};
+use super::{ClientDependencies, Package};
 
 /// Maximum number of requests in flight to one HTTP server.
 const REQUESTS_MAX: usize = 256;
@@ -46,14 +46,14 @@ impl LaunchedServer {
 }
 
 /// Expands variables, and remembers their values as secrets.
-struct Expander<'a> {
-    ports: &'a Ports,
+struct VariableExpander<'a> {
+    ports: &'a ClientDependencies,
     server: &'a McpServer,
     secrets: Vec<(String, String)>,
 }
 
-impl<'a> Expander<'a> {
-    const fn new(ports: &'a Ports, server: &'a McpServer) -> Self {
+impl<'a> VariableExpander<'a> {
+    const fn new(ports: &'a ClientDependencies, server: &'a McpServer) -> Self {
         Self {
             ports,
             server,
@@ -61,7 +61,7 @@ impl<'a> Expander<'a> {
         }
     }
 
-    fn text(&mut self, template: &str) -> Result<String, WriteOutcome> {
+    fn expand(&mut self, template: &str) -> Result<String, WriteOutcome> {
         let expanded = variables::expand(template, |name, default| {
             match (
                 self.ports.vault.value(&SecretRef::Variable(name.to_owned())),
@@ -82,14 +82,17 @@ impl<'a> Expander<'a> {
         expanded.map_err(|problem| blocked(self.server, ReasonCode::SecretMissing, &problem))
     }
 
-    fn list(&mut self, templates: &[String]) -> Result<Vec<String>, WriteOutcome> {
-        templates.iter().map(|template| self.text(template)).collect()
+    fn expand_list(&mut self, templates: &[String]) -> Result<Vec<String>, WriteOutcome> {
+        templates.iter().map(|template| self.expand(template)).collect()
     }
 
-    fn map(&mut self, templates: &BTreeMap<String, String>) -> Result<Vec<(String, String)>, WriteOutcome> {
+    fn expand_map(
+        &mut self,
+        templates: &BTreeMap<String, String>,
+    ) -> Result<Vec<(String, String)>, WriteOutcome> {
         let mut values = Vec::new();
         for (name, template) in templates {
-            let value = self.text(template)?;
+            let value = self.expand(template)?;
             if is_secret(name, &value) {
                 // The token of `Bearer TOKEN` may be echoed without its prefix.
                 let last = value.rsplit(' ').next().unwrap_or_default();
@@ -100,10 +103,10 @@ impl<'a> Expander<'a> {
         Ok(values)
     }
 
-    fn oauth(&mut self) -> Result<McpOAuth, WriteOutcome> {
+    fn expand_oauth(&mut self) -> Result<McpOAuth, WriteOutcome> {
         let mut oauth = self.server.oauth.as_deref().cloned().unwrap_or_default();
         for text in oauth.client_id.iter_mut().chain(&mut oauth.client_secret) {
-            *text = self.text(text)?;
+            *text = self.expand(text)?;
         }
         Ok(oauth)
     }
@@ -115,41 +118,44 @@ impl<'a> Expander<'a> {
 }
 
 /// Returns the package that a server's command would download.
-pub(super) fn package(ports: &Ports, server: &McpServer) -> Result<Option<Package>, WriteOutcome> {
+pub(super) fn package(
+    ports: &ClientDependencies,
+    server: &McpServer,
+) -> Result<Option<Package>, WriteOutcome> {
     let McpTransport::Stdio { program, .. } = &server.transport else {
         return Ok(None);
     };
-    let mut expander = Expander::new(ports, server);
+    let mut expander = VariableExpander::new(ports, server);
     // Tolerate unset variables, because an installation does not need the secrets in the server's own
     // arguments.
     let argv = program
         .argv
         .iter()
-        .map(|word| expander.text(word).unwrap_or_else(|_| word.clone()));
+        .map(|word| expander.expand(word).unwrap_or_else(|_| word.clone()));
     let argv: Vec<String> = argv.collect();
     expander.package(&argv)
 }
 
 /// Starts a stdio server, or prepares the requests to an HTTP server. Also returns its secrets. Blocks on the disk.
 pub(super) fn launch(
-    ports: &Ports,
+    ports: &ClientDependencies,
     server: &McpServer,
     files: &ProgramFiles,
     tenant: &TenantId,
 ) -> Result<(LaunchedServer, Vec<(String, String)>), WriteOutcome> {
-    let mut expander = Expander::new(ports, server);
+    let mut expander = VariableExpander::new(ports, server);
     let unusable = |problem: String| blocked(server, ReasonCode::ProgramFailed, &problem);
     let launched =
         match &server.transport {
             McpTransport::Stdio { program, env } => {
                 let mut program = program.clone();
-                program.argv = expander.list(&program.argv)?;
+                program.argv = expander.expand_list(&program.argv)?;
                 if let Some(package) = expander.package(&program.argv)? {
                     program.argv = package.command().map_err(unusable)?;
                     program.may.read.push(package.folder);
                 }
                 let variables = expander
-                    .map(env)?
+                    .expand_map(env)?
                     .into_iter()
                     .map(|(name, value)| (name.into(), value));
                 let started = ports.programs.start(&program, files, &variables.collect());
@@ -162,10 +168,10 @@ pub(super) fn launch(
                 })?)
             }
             McpTransport::Http { url, headers } => {
-                let written = expander.text(url)?;
-                let url = endpoint(&written, &ports.network).map_err(unusable)?;
+                let written = expander.expand(url)?;
+                let url = parse_endpoint(&written, &ports.network).map_err(unusable)?;
                 let mut sent = HashMap::new();
-                for (name, value) in expander.map(headers)? {
+                for (name, value) in expander.expand_map(headers)? {
                     let header = HeaderName::try_from(&name)
                         .ok()
                         .zip(HeaderValue::try_from(value).ok());
@@ -181,7 +187,7 @@ pub(super) fn launch(
                 let authorizer =
                     match Url::parse(&written) {
                         Ok(resource) if !sent.contains_key(&AUTHORIZATION) => Some(Arc::new(
-                            Authorizer::new(ports, tenant, resource, expander.oauth()?),
+                            Authorizer::new(ports, tenant, resource, expander.expand_oauth()?),
                         )),
                         _ => None,
                     };
@@ -193,7 +199,7 @@ pub(super) fn launch(
                     // Reinitializing would send the call again.
                     .reinit_on_expired_session(false);
                 LaunchedServer::Endpoint(
-                    (ports.http)(&ports.network, Some(super::http::redirects()))
+                    (ports.http)(&ports.network, Some(super::http::redirect_policy()))
                         .map_err(|why| unusable(format!("cannot be reached: {why}")))?,
                     Box::new(config),
                     authorizer,

@@ -68,7 +68,7 @@ impl Client {
     pub async fn logout(&self, server: &McpServer, tenant: &TenantId) -> Result<bool, String> {
         self.authorizer(server, tenant)?
             .0
-            .replace(&server.name, None)
+            .replace_login(&server.name, None)
             .await
             .map_err(|error| root_cause(&error))
     }
@@ -151,7 +151,7 @@ impl PendingLogin {
 
     /// Whether `address` is the redirect that ends this login, judging by its `state` parameter.
     pub fn is_redirect(&self, address: &str) -> bool {
-        parameter(address, "state") == parameter(self.url(), "state")
+        query_parameter(address, "state") == query_parameter(self.url(), "state")
     }
 
     /// Waits until a browser on this machine is redirected back, and returns the URL that it requested.
@@ -185,13 +185,15 @@ impl PendingLogin {
 
     /// Exchanges the code in the redirect URL for tokens, and stores them.
     pub async fn finish(mut self, address: &str) -> Result<(), String> {
-        if let Some(error) = parameter(address, "error_description").or_else(|| parameter(address, "error")) {
+        if let Some(error) =
+            query_parameter(address, "error_description").or_else(|| query_parameter(address, "error"))
+        {
             return Err(format!("the authorization server refused: {error}"));
         }
         let finishing = async {
             self.session.handle_callback_url(address).await?;
             self.login.credentials = self.store.load().await?;
-            self.authorizer.replace(&self.name, Some(&self.login)).await
+            self.authorizer.replace_login(&self.name, Some(&self.login)).await
         };
         finishing.await.map(drop).map_err(|error| root_cause(&error))
     }
@@ -199,7 +201,7 @@ impl PendingLogin {
 
 impl Authorizer {
     /// Stores or deletes the login, with an entry in the audit log. Returns whether anything has changed.
-    async fn replace(&self, server: &str, login: Option<&Login>) -> Result<bool, AuthError> {
+    async fn replace_login(&self, server: &str, login: Option<&Login>) -> Result<bool, AuthError> {
         let caller = Caller {
             tenant: Some(self.tenant.clone()),
             ..Caller::owner()
@@ -236,7 +238,7 @@ impl Authorizer {
     }
 }
 
-fn parameter(address: &str, name: &str) -> Option<String> {
+fn query_parameter(address: &str, name: &str) -> Option<String> {
     Some(
         Url::parse(address)
             .ok()?

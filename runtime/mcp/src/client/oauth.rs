@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use self::requests::OAuthRequests;
-use super::Ports;
+use super::ClientDependencies;
 
 mod requests;
 
@@ -33,7 +33,7 @@ pub(super) const RENEWAL_SECONDS: u64 = 30;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Opens the store for OAuth tokens. It may block.
-pub type OpenControl = Arc<dyn Fn() -> Result<Arc<dyn ControlStore>, String> + Send + Sync>;
+pub type OpenControlStore = Arc<dyn Fn() -> Result<Arc<dyn ControlStore>, String> + Send + Sync>;
 
 /// The serialized form of a login in the control store.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -55,7 +55,7 @@ pub(super) struct Authorizer {
     /// The server's URL as configured, which identifies it to the authorization server.
     resource: Url,
     pub(super) settings: McpOAuth,
-    ports: Ports,
+    ports: ClientDependencies,
     /// Set while there is no login, so that requests to a server that needs none do not read the store.
     is_anonymous: AtomicBool,
     /// The token that was sent last.
@@ -68,7 +68,7 @@ impl Login {
         let credentials = self.credentials.as_ref()?;
         let response = json!(credentials.token_response);
         let lifetime = response["expires_in"].as_u64().unwrap_or(u64::MAX);
-        let age = now().saturating_sub(credentials.token_received_at?);
+        let age = now_seconds().saturating_sub(credentials.token_received_at?);
         let is_fresh = age <= lifetime - RENEWAL_SECONDS.min(lifetime / 2);
         response["access_token"]
             .as_str()
@@ -79,7 +79,12 @@ impl Login {
 
 impl Authorizer {
     /// Creates an authorizer. The variables in `settings` must already be expanded.
-    pub(super) fn new(ports: &Ports, tenant: &TenantId, resource: Url, settings: McpOAuth) -> Self {
+    pub(super) fn new(
+        ports: &ClientDependencies,
+        tenant: &TenantId,
+        resource: Url,
+        settings: McpOAuth,
+    ) -> Self {
         Self {
             tenant: tenant.clone(),
             resource,
@@ -121,7 +126,7 @@ impl Authorizer {
             if token.is_some() || login.credentials.is_none() && !self.settings.client_credentials {
                 break token;
             }
-            if login.leased_until > now() {
+            if login.leased_until > now_seconds() {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             }
@@ -129,7 +134,7 @@ impl Authorizer {
                 .filter(|text| text.contains("resource_metadata"))
                 .map(str::to_owned)
                 .or(login.challenge);
-            login.leased_until = now() + 2 * RENEWAL_SECONDS;
+            login.leased_until = now_seconds() + 2 * RENEWAL_SECONDS;
             // Renew in a separate task, so that a cancelled call cannot lose the new refresh token.
             let renewing = tokio::runtime::Handle::current().spawn(Arc::clone(self).renew(version, login));
             if let Some(renewed) = renewing.await.map_err(store_error)?? {
@@ -232,7 +237,7 @@ impl Authorizer {
     pub(super) async fn add_missing_scopes(&self, scopes: &str) -> Result<(), AuthError> {
         let (version, mut login) = self.load().await?;
         // Skip the write during a renewal, because it would end the lease. The next rejected call tries again.
-        if version > 0 && login.leased_until <= now() {
+        if version > 0 && login.leased_until <= now_seconds() {
             login
                 .missing_scopes
                 .extend(scopes.split_whitespace().map(str::to_owned));
@@ -296,7 +301,7 @@ impl Authorizer {
     }
 }
 
-fn now() -> u64 {
+fn now_seconds() -> u64 {
     SystemClock::new().now().0 / 1000
 }
 

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::responses;
-use super::revision::for_revision;
+use super::revision::adjust_capabilities;
 
 /// The delay before non-message output is searched for responses. The output may only be a log of a response
 /// that is about to follow.
@@ -83,7 +83,7 @@ impl Transport<RoleClient> for Pipes {
     ) -> impl Future<Output = io::Result<()>> + Send + 'static {
         let sent = self
             .outgoing
-            .try_send(for_revision(message))
+            .try_send(adjust_capabilities(message))
             .map_err(|_| io::ErrorKind::BrokenPipe.into());
         std::future::ready(sent)
     }

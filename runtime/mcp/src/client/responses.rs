@@ -89,7 +89,7 @@ pub(super) fn salvage(mut text: &str, pending: &[RequestId]) -> Vec<ServerJsonRp
                         && (id.is_none_or(|id| id == known.to_string())
                             || !broken[1..].trim_start().starts_with(KEYS[0]))
                 });
-                found.extend(concerned.map(|id| invalid(id, &error.to_string())));
+                found.extend(concerned.map(|id| invalid_response(id, &error.to_string())));
             }
             None => {}
         }
@@ -98,7 +98,7 @@ pub(super) fn salvage(mut text: &str, pending: &[RequestId]) -> Vec<ServerJsonRp
         .iter()
         .filter(|id| !found.iter().any(|message| response_id(message) == Some(id)));
     let failures: Vec<_> = open
-        .filter_map(|id| Some(invalid(id, problem.as_ref()?)))
+        .filter_map(|id| Some(invalid_response(id, problem.as_ref()?)))
         .collect();
     found.extend(failures);
     found
@@ -120,7 +120,7 @@ pub(super) fn read(text: &str, id: &RequestId) -> Option<ServerJsonRpcMessage> {
 }
 
 /// Returns an error response for a request whose outcome is unknown.
-pub(super) fn invalid(id: &RequestId, problem: &str) -> ServerJsonRpcMessage {
+pub(super) fn invalid_response(id: &RequestId, problem: &str) -> ServerJsonRpcMessage {
     ServerJsonRpcMessage::error(
         ErrorData::internal_error(format!("it sent an invalid response: {problem}"), None),
         Some(id.clone()),
@@ -164,11 +164,15 @@ fn repair(mut value: Value, pending: &[RequestId]) -> Option<ServerJsonRpcMessag
         result["content"] = json!([{ "type": "text", "text": result.to_string() }]);
     }
     let message = match &value["error"] {
-        Value::Null if result.is_null() => return Some(invalid(id, "it has neither a result nor an error")),
+        Value::Null if result.is_null() => {
+            return Some(invalid_response(id, "it has neither a result nor an error"));
+        }
         Value::Null => json!({ "jsonrpc": "2.0", "id": id, "result": result }),
         error => json!({ "jsonrpc": "2.0", "id": id, "error": error }),
     };
-    Some(serde_json::from_value(message).unwrap_or_else(|_| invalid(id, &value["error"].to_string())))
+    Some(
+        serde_json::from_value(message).unwrap_or_else(|_| invalid_response(id, &value["error"].to_string())),
+    )
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use serde_json::Value;
 /// Returns the content, followed by the structured content if it differs. The latter is not appended for a
 /// program, because it parses the text.
 pub(super) fn result_text(result: &Value, is_for_program: bool) -> String {
-    let blocks = blocks_of(&result["content"]);
+    let blocks = block_texts(&result["content"]);
     let text = blocks.join("\n");
     let structured = &result["structuredContent"];
     // SDKs wrap a non-object value in an object with a single key.
@@ -44,7 +44,7 @@ fn matches_text(value: &Value, text: &str) -> bool {
     value == text || serde_json::from_str::<Value>(text).is_ok_and(|parsed| parsed == *value)
 }
 
-fn blocks_of(content: &Value) -> Vec<String> {
+fn block_texts(content: &Value) -> Vec<String> {
     let blocks = content
         .as_array()
         .map_or(std::slice::from_ref(content), Vec::as_slice);

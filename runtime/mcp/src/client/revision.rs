@@ -4,7 +4,7 @@ use rmcp::model::{ClientJsonRpcMessage, ClientRequest};
 
 /// Removes the elicitation capability from the older handshake, because a call in those revisions cannot be paused for
 /// an answer.
-pub(super) fn for_revision(mut message: ClientJsonRpcMessage) -> ClientJsonRpcMessage {
+pub(super) fn adjust_capabilities(mut message: ClientJsonRpcMessage) -> ClientJsonRpcMessage {
     if let ClientJsonRpcMessage::Request(sent) = &mut message
         && let ClientRequest::InitializeRequest(request) = &mut sent.request
     {

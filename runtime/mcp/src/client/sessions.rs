@@ -60,7 +60,7 @@ impl McpSession {
     ) -> Result<Self, StoreError> {
         let mut lost = Vec::new();
         for (position, step) in store.steps(context.job_id).await?.into_iter().enumerate() {
-            let Some((tool, true)) = tool_of(&step, context, server) else {
+            let Some((tool, true)) = called_tool(&step, context, server) else {
                 continue;
             };
             if !tool.effect.writes()
@@ -133,12 +133,12 @@ impl McpSession {
         let task_id = call.context.task_id;
         if self.notified.contains(&task_id) {
             return Ok(matches!(
-                last_loss_notice(call).await.map_err(unsent)?,
+                last_loss_notice(call).await.map_err(not_sent_outcome)?,
                 Some((_, true))
             ));
         }
         if !self.ready.contains(&task_id) && !self.lost.is_empty() {
-            let from = match last_loss_notice(call).await.map_err(unsent)? {
+            let from = match last_loss_notice(call).await.map_err(not_sent_outcome)? {
                 Some((_, false)) => return Ok(false),
                 Some((position, true)) => position,
                 None => 0,
@@ -155,10 +155,10 @@ impl McpSession {
             .filter(|_| call.is_write && self.last_caller != Some(task_id))
         {
             None => Ok(true),
-            Some(Some(reads)) => repeat(call, reads).await,
+            Some(Some(reads)) => repeat_reads(call, reads).await,
             // The task's calls cannot be repeated. The calls of parallel tasks on one server interleave all
             // the time, so block only a call that has waited for approval.
-            Some(None) => Ok(!was_approved(call).await.map_err(unsent)?),
+            Some(None) => Ok(!was_approved(call).await.map_err(not_sent_outcome)?),
         }
     }
 
@@ -179,21 +179,25 @@ impl McpSession {
         let mut reads = Vec::new();
         for (_, step) in lost {
             let is_write =
-                tool_of(step, call.context, call.server).is_none_or(|(tool, _)| tool.effect.writes());
+                called_tool(step, call.context, call.server).is_none_or(|(tool, _)| tool.effect.writes());
             // A note means that the call ran with arguments that an approver edited.
             if is_write
                 || load_json::<ToolOutput>(call.store, step.answer)
                     .await
-                    .map_err(unsent)?
+                    .map_err(not_sent_outcome)?
                     .note
                     .is_some()
             {
                 return Ok(false);
             }
             tasks.push(step.task_id);
-            reads.push(load_json(call.store, step.request).await.map_err(unsent)?);
+            reads.push(
+                load_json(call.store, step.request)
+                    .await
+                    .map_err(not_sent_outcome)?,
+            );
         }
-        if !repeat(call, &reads).await? {
+        if !repeat_reads(call, &reads).await? {
             return Ok(false);
         }
         for (task_id, read) in tasks.into_iter().zip(reads) {
@@ -205,7 +209,7 @@ impl McpSession {
 }
 
 /// Sends reads again. Returns whether they all succeed.
-async fn repeat(call: &NextCall<'_>, reads: &[ToolCall]) -> Result<bool, WriteOutcome> {
+async fn repeat_reads(call: &NextCall<'_>, reads: &[ToolCall]) -> Result<bool, WriteOutcome> {
     for read in reads {
         let tool = call.context.own.tools.get(&read.tool);
         let Some((tool, ToolRun::Mcp(run))) = tool.map(|tool| (tool, &tool.run)) else {
@@ -234,7 +238,7 @@ async fn last_loss_notice(call: &NextCall<'_>) -> Result<Option<(usize, bool)>, 
     {
         has_responded |= matches!(step.kind, StepKind::Model { .. }) && step.cost.steps > 0;
         let failure = step.details.as_ref().and_then(|details| details.failure.as_ref());
-        if tool_of(step, call.context, call.server).is_some()
+        if called_tool(step, call.context, call.server).is_some()
             && failure.is_some_and(|text| text.contains(SESSION_LOST))
         {
             let tasks = call.store.tasks(job_id).await?;
@@ -262,7 +266,7 @@ async fn was_approved(call: &NextCall<'_>) -> Result<bool, StoreError> {
 }
 
 /// Returns the tool that a step has called on a server, and whether it succeeded.
-fn tool_of<'a>(
+fn called_tool<'a>(
     step: &StepRow,
     context: &'a ToolContext,
     server: &McpServer,
@@ -282,6 +286,6 @@ async fn load_json<T: DeserializeOwned>(store: &dyn Store, digest: Digest) -> Re
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]
-pub(super) fn unsent(error: StoreError) -> WriteOutcome {
+pub(super) fn not_sent_outcome(error: StoreError) -> WriteOutcome {
     WriteOutcome::NotSent(error.to_string())
 }

@@ -26,7 +26,7 @@ impl PriceTable {
         let listed: BTreeMap<String, Value> = serde_json::from_str(json)?;
         let mut models = BTreeMap::new();
         for (key, fields) in &listed {
-            let Some((provider, entry)) = fields["litellm_provider"].as_str().zip(entry(fields)) else {
+            let Some((provider, entry)) = fields["litellm_provider"].as_str().zip(parse_entry(fields)) else {
                 continue;
             };
             // For a hosted model, zero usually means that the price is unknown.
@@ -56,11 +56,11 @@ impl PriceTable {
     }
 }
 
-fn entry(fields: &Value) -> Option<PriceTableEntry> {
+fn parse_entry(fields: &Value) -> Option<PriceTableEntry> {
     if !matches!(fields["mode"].as_str(), None | Some("chat" | "responses")) {
         return None;
     }
-    let tiers = tiers(fields);
+    let tiers = parse_tiers(fields);
     let mut tiers = tiers.iter();
     let (_, [input, output, read, write]) = tiers.next()?;
     // Merge the long-context tiers into one, with the lowest threshold and the highest prices.
@@ -98,8 +98,8 @@ fn entry(fields: &Value) -> Option<PriceTableEntry> {
 
 /// Returns the price tiers, keyed by the prompt length above which they apply. `LiteLLM` encodes them as key suffixes
 /// or as a list of ranges.
-fn tiers(fields: &Value) -> BTreeMap<u64, Tier> {
-    let mut tiers = BTreeMap::from([(0, tier(fields, ""))]);
+fn parse_tiers(fields: &Value) -> BTreeMap<u64, Tier> {
+    let mut tiers = BTreeMap::from([(0, parse_tier(fields, ""))]);
     for key in fields.as_object().into_iter().flat_map(|fields| fields.keys()) {
         let suffix = RATES
             .iter()
@@ -109,18 +109,18 @@ fn tiers(fields: &Value) -> BTreeMap<u64, Tier> {
             .strip_prefix("_above_")
             .and_then(|rest| rest.strip_suffix("k_tokens"));
         if let Some(thousands) = thousands.and_then(|number| number.parse::<u32>().ok()) {
-            tiers.insert(u64::from(thousands) * 1000, tier(fields, suffix));
+            tiers.insert(u64::from(thousands) * 1000, parse_tier(fields, suffix));
         }
     }
     for range in fields["tiered_pricing"].as_array().into_iter().flatten() {
-        if let Some(above) = crate::remote::usage::count(range, "/range/0") {
-            tiers.insert(above, tier(range, ""));
+        if let Some(above) = crate::remote::usage::read_count(range, "/range/0") {
+            tiers.insert(above, parse_tier(range, ""));
         }
     }
     tiers
 }
 
-fn tier(fields: &Value, suffix: &str) -> Tier {
+fn parse_tier(fields: &Value, suffix: &str) -> Tier {
     let rate = |name: &str| Usd::from_dollars(fields[format!("{name}{suffix}")].as_f64()? * 1e6);
     let [input, output, read, write] = RATES.map(rate);
     // Some entries list only the surcharge for a cache write, or 0 if there is none, so charge at least the

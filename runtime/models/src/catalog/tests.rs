@@ -175,7 +175,7 @@ fn precedence_is_config_then_newer_then_older_table() {
         let prices: Value = configured.into_iter().map(price).collect();
         let config = json!({"prices": prices, "options": {exact: {"output_tokens_max": 5}}});
         let catalog = Catalog::new(&serde_json::from_value::<ModelsConfig>(config).expect("a configuration"));
-        catalog.import(Some(imported(date)));
+        catalog.set_imported_table(Some(imported(date)));
         let facts = catalog.facts(&model);
         assert_eq!(
             (facts.source, facts.price.map(|price| price.usd_per_million_in.0)),
@@ -248,7 +248,7 @@ fn prices_change_on_schedule_and_dated_names_inherit_them() {
     let flash = "gemini/gemini-3.8-flash";
     let imported = json!({ "format": 1, "date": "2026-12-31", "models": { flash: { "price": { "usd_per_million_in": 0.7, "usd_per_million_out": 3.0 } } } });
     assert_eq!(input(flash, NEW_YEAR_2027 - 1), Some(750_000));
-    catalog.import(PriceTable::parse(&imported.to_string()).ok());
+    catalog.set_imported_table(PriceTable::parse(&imported.to_string()).ok());
     assert_eq!(input(flash, NEW_YEAR_2027 - 1), Some(700_000));
     assert_eq!(input(flash, NEW_YEAR_2027), Some(1_500_000));
     for (name, expected) in [

@@ -124,7 +124,7 @@ impl RequestExtras<'_> {
                     "`headers` cannot set `{name}`; remove it (keys use `key_env` and `key_header`)"
                 ));
             }
-            if header(name, value).is_none() {
+            if parse_header(name, value).is_none() {
                 return Err(format!(
                     "the name or value of the header `{name}` is not valid in HTTP"
                 ));
@@ -145,7 +145,7 @@ impl RequestExtras<'_> {
         for (name, mut value) in self
             .headers
             .iter()
-            .filter_map(|(name, value)| header(name, value))
+            .filter_map(|(name, value)| parse_header(name, value))
         {
             value.set_sensitive(true);
             headers.insert(name, value);
@@ -168,7 +168,7 @@ impl RequestExtras<'_> {
     }
 }
 
-fn header(name: &str, value: &str) -> Option<(HeaderName, HeaderValue)> {
+fn parse_header(name: &str, value: &str) -> Option<(HeaderName, HeaderValue)> {
     name.parse().ok().zip(value.parse().ok())
 }
 

@@ -44,7 +44,7 @@ impl MeteredProvider {
             let outcome = if result.as_ref().is_ok_and(ModelReply::is_refusal) {
                 "refused"
             } else {
-                outcome(result.as_ref().map_or_else(Some, ModelReply::error))
+                outcome_label(result.as_ref().map_or_else(Some, ModelReply::error))
             };
             counter!(REQUESTS_TOTAL, "provider" => provider(), "outcome" => outcome).increment(1);
             histogram!(REQUEST_SECONDS, "provider" => provider()).record(took);
@@ -106,7 +106,7 @@ impl ModelProvider for MeteredProvider {
     }
 }
 
-const fn outcome(error: Option<&ModelError>) -> &'static str {
+const fn outcome_label(error: Option<&ModelError>) -> &'static str {
     match error {
         None => "ok",
         Some(ModelError::KeyMissing { .. } | ModelError::KeyRefused { .. }) => "key",

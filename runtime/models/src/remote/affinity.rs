@@ -21,7 +21,7 @@ const PREFIX_BYTES: usize = 4096;
 const QUEUE_MAX: usize = 8;
 
 /// The time for which a server is avoided after a failure.
-const AVOIDED_FOR: Duration = Duration::from_secs(10);
+const FAILURE_COOLDOWN: Duration = Duration::from_secs(10);
 
 /// A server and, optionally, one of its slots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -97,12 +97,12 @@ impl Affinity {
 }
 
 impl PlacementGuard<'_> {
-    /// Avoids this server for [`AVOIDED_FOR`] after it has failed.
+    /// Avoids this server for [`FAILURE_COOLDOWN`] after it has failed.
     pub(crate) fn mark_failed(&self, now: Duration) {
         self.affinity
             .lock()
             .avoided_until
-            .insert(self.placement.server, now + AVOIDED_FOR);
+            .insert(self.placement.server, now + FAILURE_COOLDOWN);
     }
 }
 

@@ -17,7 +17,7 @@ use super::protocol::{
 };
 use super::provider_state::{self, LayoutPart};
 use super::sse::{DONE, SseEvent};
-use super::usage::{ReportedUsage, count};
+use super::usage::{ReportedUsage, read_count};
 
 /// The types of the blocks that hold reasoning.
 const REASONING_BLOCK_TYPES: [&str; 2] = ["thinking", "redacted_thinking"];
@@ -37,7 +37,7 @@ pub(crate) fn body(wire: &BodyContext<'_>) -> Value {
             .unwrap_or_else(|| wire.system.as_ref().into());
     }
     if !request.tools.is_empty() {
-        body["tools"] = request.tools.iter().map(tool).collect();
+        body["tools"] = request.tools.iter().map(tool_definition).collect();
         match &request.settings.tool_choice {
             Some(ToolChoice::Named(name)) => body["tool_choice"] = json!({ "type": "tool", "name": name }),
             Some(ToolChoice::Required) => body["tool_choice"] = json!({ "type": "any" }),
@@ -57,14 +57,14 @@ pub(crate) fn body(wire: &BodyContext<'_>) -> Value {
     body
 }
 
-fn tool(tool: &ToolSpec) -> Value {
+fn tool_definition(tool: &ToolSpec) -> Value {
     json!({ "name": tool.name, "description": tool.description, "input_schema": super::tool_schema::normalize(&tool.schema) })
 }
 
 fn messages(wire: &BodyContext<'_>) -> Vec<Value> {
     let mut merged: Vec<(&str, Vec<Value>)> = Vec::new();
     for (position, turn) in wire.request.messages.iter().enumerate() {
-        let (role, mut blocks) = blocks(wire, position, turn);
+        let (role, mut blocks) = role_and_blocks(wire, position, turn);
         if position + 1 == wire.shared.0 {
             wire.mark_last(&mut blocks);
         }
@@ -86,7 +86,7 @@ fn messages(wire: &BodyContext<'_>) -> Vec<Value> {
         .collect()
 }
 
-fn blocks(wire: &BodyContext<'_>, position: usize, turn: &Message) -> (&'static str, Vec<Value>) {
+fn role_and_blocks(wire: &BodyContext<'_>, position: usize, turn: &Message) -> (&'static str, Vec<Value>) {
     match turn {
         Message::User { text, images } => {
             let mut blocks = wire.text_parts("text", position, text);
@@ -101,8 +101,8 @@ fn blocks(wire: &BodyContext<'_>, position: usize, turn: &Message) -> (&'static 
             tool_calls,
             state,
         } => {
-            let slots = provider_state::in_order(
-                wire.state(state.as_ref()),
+            let slots = provider_state::ordered_parts(
+                wire.state_to_resend(state.as_ref()),
                 &REASONING_BLOCK_TYPES,
                 text,
                 tool_calls,
@@ -143,7 +143,7 @@ pub(crate) struct AnthropicStream {
 }
 
 impl AnthropicStream {
-    fn start(&mut self, message: &Value) {
+    fn handle_message_start(&mut self, message: &Value) {
         self.parts.record_identity(message);
         // No output exists yet, so the output token count is only a placeholder.
         self.record_usage(&message["usage"], None);
@@ -155,16 +155,16 @@ impl AnthropicStream {
         message: &Value,
         on_text: &mut (dyn FnMut(&str) + Send),
     ) -> Result<(), AttemptFailure> {
-        self.start(message);
+        self.handle_message_start(message);
         self.record_full_usage(&message["usage"]);
         for (index, block) in message["content"].as_array().into_iter().flatten().enumerate() {
-            self.block_start(index as u64, block, on_text)?;
+            self.handle_block_start(index as u64, block, on_text)?;
         }
-        self.end(message);
+        self.handle_message_end(message);
         Ok(())
     }
 
-    fn end(&mut self, end: &Value) {
+    fn handle_message_end(&mut self, end: &Value) {
         let Some(reason) = end["stop_reason"].as_str() else {
             return;
         };
@@ -177,7 +177,7 @@ impl AnthropicStream {
     }
 
     fn record_full_usage(&mut self, usage: &Value) {
-        self.record_usage(usage, count(usage, "/output_tokens"));
+        self.record_usage(usage, read_count(usage, "/output_tokens"));
     }
 
     /// Records token usage. Anthropic's counts are cumulative, and its input count excludes cache reads and writes.
@@ -196,7 +196,7 @@ impl AnthropicStream {
         let with_others = |own: Option<u64>, name| {
             others
                 .clone()
-                .filter_map(|other| count(other, name))
+                .filter_map(|other| read_count(other, name))
                 .chain(own)
                 .reduce(u64::saturating_add)
         };
@@ -206,10 +206,10 @@ impl AnthropicStream {
             usage["iterations"]
                 .as_array()?
                 .iter()
-                .filter_map(|iteration| count(iteration, name))
+                .filter_map(|iteration| read_count(iteration, name))
                 .reduce(u64::saturating_add)
         };
-        let count = |usage, name| with_others(count(usage, name), name).max(of_messages(name));
+        let count = |usage, name| with_others(read_count(usage, name), name).max(of_messages(name));
         let cached = count(usage, "/cache_read_input_tokens");
         let written = count(usage, "/cache_creation_input_tokens");
         let parts = [count(usage, "/input_tokens"), cached, written];
@@ -225,7 +225,7 @@ impl AnthropicStream {
         });
     }
 
-    fn block_start(
+    fn handle_block_start(
         &mut self,
         index: u64,
         start: &Value,
@@ -269,12 +269,12 @@ impl AnthropicStream {
         Ok(())
     }
 
-    fn block_delta(
+    fn handle_block_delta(
         &mut self,
         data: &Value,
         on_text: &mut (dyn FnMut(&str) + Send),
     ) -> Result<(), AttemptFailure> {
-        let index = count(data, "/index").unwrap_or(0);
+        let index = read_count(data, "/index").unwrap_or(0);
         let delta = &data["delta"];
         match (self.blocks.get_mut(&index), delta["partial_json"].is_null()) {
             (Some(AnthropicBlock::Text(bytes)), _) => {
@@ -304,7 +304,7 @@ impl AnthropicStream {
 }
 
 impl EventAssembler for AnthropicStream {
-    fn event(
+    fn handle_event(
         &mut self,
         event: &SseEvent,
         on_text: &mut (dyn FnMut(&str) + Send),
@@ -317,19 +317,19 @@ impl EventAssembler for AnthropicStream {
         };
         self.parts.has_event = true;
         match data["type"].as_str().unwrap_or(event.name.as_str()) {
-            "message_start" => self.start(&data["message"]),
+            "message_start" => self.handle_message_start(&data["message"]),
             "message" => {
                 self.handle_whole_message(&data, on_text)?;
                 return Ok(StreamProgress::Ended);
             }
             "content_block_start" => {
-                let index = count(&data, "/index").unwrap_or(0);
-                self.block_start(index, &data["content_block"], on_text)?;
+                let index = read_count(&data, "/index").unwrap_or(0);
+                self.handle_block_start(index, &data["content_block"], on_text)?;
             }
-            "content_block_delta" => self.block_delta(&data, on_text)?,
+            "content_block_delta" => self.handle_block_delta(&data, on_text)?,
             "message_delta" => {
                 self.record_full_usage(&data["usage"]);
-                self.end(&data["delta"]);
+                self.handle_message_end(&data["delta"]);
             }
             "message_stop" => return Ok(StreamProgress::Ended),
             // Pings, block ends, and event types added to the protocol in the future.
@@ -377,7 +377,7 @@ impl EventAssembler for AnthropicStream {
         });
         let answer = self.parts.into_response(stop);
         Ok(if has_thoughts {
-            answer.with_thoughts(layout.collect())
+            answer.with_reasoning(layout.collect())
         } else {
             answer
         })

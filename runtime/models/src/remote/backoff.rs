@@ -33,7 +33,7 @@ impl Backoff {
 
     /// Returns the delay before the next attempt, after `attempt` failed ones. `asked` is the delay that the
     /// provider requested, if any.
-    pub(crate) fn wait(&self, attempt: u32, asked: Option<Duration>) -> Duration {
+    pub(crate) fn delay(&self, attempt: u32, asked: Option<Duration>) -> Duration {
         match asked {
             Some(asked) => {
                 // Clamp first, because a provider may request a delay that would overflow a `Duration`.

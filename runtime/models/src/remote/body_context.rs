@@ -61,14 +61,15 @@ pub(super) enum CacheMarker {
 impl BodyContext<'_> {
     /// Returns the provider state of an earlier response, unless it came from another provider or the server
     /// rejects it.
-    pub(crate) fn state<'a>(&self, state: Option<&'a ProviderState>) -> Option<&'a Value> {
-        let is_dropped = self.dialect.drops(dialect::THOUGHTS) || self.dialect.drops(dialect::STALE_THOUGHTS);
+    pub(crate) fn state_to_resend<'a>(&self, state: Option<&'a ProviderState>) -> Option<&'a Value> {
+        let is_dropped =
+            self.dialect.drops(dialect::REASONING) || self.dialect.drops(dialect::STALE_REASONING);
         provider_state::for_provider(self.request.model.provider(), state).filter(|_| !is_dropped)
     }
 
     /// Returns the system prompt as content parts of type `kind`, if it needs a cache marker.
     pub(crate) fn marked_system(&self, kind: &str) -> Option<Value> {
-        Some(json!([self.marked(kind, &self.system)?]))
+        Some(json!([self.marked_part(kind, &self.system)?]))
     }
 
     /// Returns the text of the user message at `position` as content parts of type `kind`. Blank parts are omitted,
@@ -85,7 +86,7 @@ impl BodyContext<'_> {
             _ => Some(bytes).filter(|bytes| position == messages && *bytes >= SHARED_BYTES_MIN),
         };
         let split = shared.and_then(|bytes| text.split_at_checked(bytes));
-        let marked = split.and_then(|(shared, rest)| Some((self.marked(kind, shared)?, rest)));
+        let marked = split.and_then(|(shared, rest)| Some((self.marked_part(kind, shared)?, rest)));
         let (marked, rest) = marked.map_or((None, text), |(marked, rest)| (Some(marked), rest));
         let rest = (!rest.trim().is_empty()).then(|| json!({ "type": kind, "text": rest }));
         marked.into_iter().chain(rest).collect()
@@ -102,7 +103,7 @@ impl BodyContext<'_> {
     }
 
     /// Returns a text part with a cache marker, or `None` if no marker applies.
-    fn marked(&self, kind: &str, text: &str) -> Option<Value> {
+    fn marked_part(&self, kind: &str, text: &str) -> Option<Value> {
         let is_shared =
             self.is_cached && self.request.hints.shared_bytes.is_some() && !text.trim().is_empty();
         let (field, marker) = match self.marker.filter(|_| is_shared)? {
@@ -114,7 +115,7 @@ impl BodyContext<'_> {
 
     /// Adds the top-level cache fields. Returns the names of the request's optional parts that are not a single body
     /// field.
-    pub(super) fn finish(&self, body: &mut Value) -> Vec<&'static str> {
+    pub(super) fn add_cache_fields(&self, body: &mut Value) -> Vec<&'static str> {
         let caches_all = self.is_cached && self.request.hints.continues;
         match self.marker {
             Some(CacheMarker::Anthropic) if caches_all => {
@@ -131,14 +132,14 @@ impl BodyContext<'_> {
             Some(CacheMarker::Anthropic) | None => {}
         }
         let has_state = self.request.messages.iter().any(|message| match message {
-            Message::Assistant { state, .. } => self.state(state.as_ref()).is_some(),
+            Message::Assistant { state, .. } => self.state_to_resend(state.as_ref()).is_some(),
             Message::User { .. } | Message::Tool { .. } => false,
         });
         let parts = [
             (dialect::CACHE, self.marker.is_some()),
             (dialect::SCHEMA, self.schema.is_some() || self.wants_object),
-            (dialect::THOUGHTS, has_state),
-            (dialect::STALE_THOUGHTS, has_state),
+            (dialect::REASONING, has_state),
+            (dialect::STALE_REASONING, has_state),
         ];
         parts
             .into_iter()

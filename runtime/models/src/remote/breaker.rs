@@ -78,7 +78,7 @@ impl CircuitBreaker {
     }
 
     /// Returns how long an attempt must wait, or zero if it may be sent now.
-    pub(crate) fn wait(&self, now: Duration) -> Duration {
+    pub(crate) fn wait_time(&self, now: Duration) -> Duration {
         match &self.outage {
             None => Duration::ZERO,
             Some(outage) if outage.is_probing => Duration::MAX,
@@ -171,7 +171,7 @@ impl CircuitBreaker {
     }
 
     /// Allows failures to open the breaker even if the provider has never responded.
-    pub(crate) fn trust(&mut self) {
+    pub(crate) fn assume_reachable(&mut self) {
         self.is_trusted = true;
     }
 

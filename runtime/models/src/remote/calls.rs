@@ -92,7 +92,7 @@ impl ToolCallAssembler {
             name: piece.name.filter(|name| !name.is_empty()),
             ..piece
         };
-        let place = match self.partial.iter().rposition(|call| call.owns(&piece)) {
+        let place = match self.partial.iter().rposition(|call| call.is_continued_by(&piece)) {
             Some(place) if piece.is_addressed() || place + 1 == self.partial.len() => place,
             _ if self.partial.len() >= CALLS_MAX => {
                 return Err(AttemptFailure::malformed(format!(
@@ -131,7 +131,7 @@ impl ToolCallFragment<'_> {
 
 impl PartialToolCall {
     /// Whether `fragment` continues this call.
-    fn owns(&self, fragment: &ToolCallFragment<'_>) -> bool {
+    fn is_continued_by(&self, fragment: &ToolCallFragment<'_>) -> bool {
         let same_index = match (self.index, fragment.index) {
             (Some(own), Some(index)) => own == index,
             _ => true,
@@ -259,7 +259,7 @@ pub(crate) fn normalize(request: &ModelRequest, calls: Vec<RawCall>) -> Vec<Tool
         .into_iter()
         .map(|call| ToolCall {
             call: unique_id(&call.id, &mut taken, &mut next),
-            tool: tool_name(&call.name, &request.tools),
+            tool: resolve_tool_name(&call.name, &request.tools),
             args: parse_arguments(&call.args),
         })
         .collect()
@@ -287,7 +287,7 @@ fn unique_id(id: &str, taken: &mut BTreeSet<String>, next: &mut usize) -> String
 ///
 /// An unknown name is reduced to the characters that servers accept, so that the model can be sent the list of
 /// available tools.
-fn tool_name(name: &str, tools: &[ToolSpec]) -> String {
+fn resolve_tool_name(name: &str, tools: &[ToolSpec]) -> String {
     let known = |name: &str| {
         let exact = tools.iter().find(|tool| tool.name == name);
         exact

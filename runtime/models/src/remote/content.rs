@@ -6,10 +6,10 @@
 use serde_json::Value;
 
 /// Maximum size of retained reasoning. It is used only if the response has no text.
-const THOUGHTS_BYTES_MAX: usize = 1024 * 1024;
+const REASONING_BYTES_MAX: usize = 1024 * 1024;
 
 /// The tag with which models mark the start of reasoning in text.
-const THOUGHTS_BEGIN: &str = "<think>\n";
+const REASONING_OPEN_TAG: &str = "<think>\n";
 
 /// Maximum nesting depth of content parts.
 const DEPTH_MAX: usize = 8;
@@ -74,7 +74,7 @@ impl ContentBuffer {
         match thoughts {
             Value::String(text) => {
                 self.thought_bytes += text.len() as u64;
-                if self.thoughts.len() + text.len() <= THOUGHTS_BYTES_MAX {
+                if self.thoughts.len() + text.len() <= REASONING_BYTES_MAX {
                     self.thoughts.push_str(text);
                 }
             }
@@ -95,7 +95,7 @@ impl ContentBuffer {
     }
 
     /// Returns the total size of the reasoning, including any that was not retained.
-    pub(crate) const fn thought_bytes(&self) -> u64 {
+    pub(crate) const fn reasoning_bytes(&self) -> u64 {
         self.thought_bytes
     }
 
@@ -105,7 +105,7 @@ impl ContentBuffer {
     /// unclosed `<think>` tag, so that only its ending is treated as the answer, and not a draft inside it.
     pub(crate) fn into_text(self) -> String {
         if self.text.trim().is_empty() && !self.thoughts.trim().is_empty() {
-            format!("{THOUGHTS_BEGIN}{}", self.thoughts)
+            format!("{REASONING_OPEN_TAG}{}", self.thoughts)
         } else {
             self.text
         }

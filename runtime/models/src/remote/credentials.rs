@@ -52,7 +52,11 @@ impl Credentials {
     }
 
     /// Discards `key` if `failure` shows that the provider rejected it, and returns whether it did.
-    pub(crate) async fn discard(self: &Arc<Self>, key: &Arc<Key>, failure: &AttemptFailure) -> bool {
+    pub(crate) async fn discard_if_rejected(
+        self: &Arc<Self>,
+        key: &Arc<Key>,
+        failure: &AttemptFailure,
+    ) -> bool {
         // AWS rejects an expired token with 403.
         let is_forbidden =
             self.command.is_some() && failure.error.as_ref().is_some_and(|error| error.0 == Some(403));
@@ -73,7 +77,7 @@ impl Credentials {
     /// the file may be partly written.
     pub(crate) fn renew(&self) {
         if let Some(command) = &self.command {
-            command.make_due();
+            command.force_renewal();
         }
         let read = self.config.key(&self.provider, &self.keys).ok().flatten();
         if let Some(Ok(key)) = read.map(|key| Key::new(&self.config, Some(key))) {

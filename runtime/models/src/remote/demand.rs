@@ -76,7 +76,7 @@ impl FleetDemand {
     clippy::cast_sign_loss,
     reason = "a rate is at least 0, and one above the largest number becomes that"
 )]
-pub(crate) fn rounded(rate: f64) -> u32 {
+pub(crate) fn round_rate(rate: f64) -> u32 {
     rate.round() as u32
 }
 

@@ -16,10 +16,10 @@ pub(crate) const CACHE: &str = "cache";
 /// The response schema.
 pub(crate) const SCHEMA: &str = "schema";
 /// Earlier reasoning, if the server never accepts it in a request.
-pub(crate) const THOUGHTS: &str = "thoughts";
+pub(crate) const REASONING: &str = "thoughts";
 /// Earlier reasoning that is invalid for this conversation or account. Dropping it is not remembered for later
 /// requests.
-pub(crate) const STALE_THOUGHTS: &str = "stale_thoughts";
+pub(crate) const STALE_REASONING: &str = "stale_thoughts";
 /// The slot of a llama.cpp server.
 pub(crate) const SLOT: &str = "id_slot";
 
@@ -45,7 +45,7 @@ pub(crate) struct ServerDialect {
 }
 
 /// Returns the name and JSON pointer of each body field that a role or a job can set.
-pub(crate) fn settings(kind: ProviderKind) -> impl Iterator<Item = (&'static str, &'static str)> {
+pub(crate) fn setting_fields(kind: ProviderKind) -> impl Iterator<Item = (&'static str, &'static str)> {
     let effort = match kind {
         ProviderKind::Anthropic => "/output_config/effort",
         ProviderKind::Openai => "/reasoning_effort",
@@ -75,7 +75,7 @@ impl ServerDialect {
     }
 
     /// Returns the output limit of a request.
-    pub(crate) fn limit(&self, request: &ModelRequest) -> u32 {
+    pub(crate) fn output_limit(&self, request: &ModelRequest) -> u32 {
         let room = self.context_tokens.map(|context| {
             let room = context.saturating_sub(estimate::prompt_tokens_typical(request));
             u32::try_from(room).unwrap_or(u32::MAX).max(ANSWER_TOKENS_FLOOR)
@@ -100,15 +100,15 @@ impl ServerDialect {
     ) -> Vec<&'static str> {
         let mut dropped = Vec::new();
         for (name, pointer) in
-            settings(kind).chain([("stream_options", "/stream_options"), ("include", "/include")])
+            setting_fields(kind).chain([("stream_options", "/stream_options"), ("include", "/include")])
         {
             let Some(value) = body.pointer(pointer) else {
                 continue;
             };
             if self.drops(name) || self.settings.contains(&digest(&json!([name, value]))) {
-                remove(body, pointer);
+                remove_field(body, pointer);
                 dropped.extend(
-                    settings(kind)
+                    setting_fields(kind)
                         .map(|(setting, _)| setting)
                         .find(|setting| *setting == name),
                 );
@@ -121,14 +121,14 @@ impl ServerDialect {
 }
 
 /// Removes the field at `pointer`, and any parents that become empty.
-pub(super) fn remove(body: &mut Value, pointer: &str) {
+pub(super) fn remove_field(body: &mut Value, pointer: &str) {
     let Some((parent, name)) = pointer.rsplit_once('/') else {
         return;
     };
     if let Some(Value::Object(fields)) = body.pointer_mut(parent) {
         fields.remove(name);
         if fields.is_empty() {
-            remove(body, parent);
+            remove_field(body, parent);
         }
     }
 }

@@ -112,7 +112,7 @@ impl AttemptFailure {
     }
 
     /// Marks the request as one that the provider may bill.
-    pub(crate) fn accepted(self) -> Self {
+    pub(crate) fn mark_accepted(self) -> Self {
         Self {
             is_accepted: true,
             ..self
@@ -421,7 +421,7 @@ fn one_line(text: &str) -> String {
 }
 
 /// Truncates `text` to [`DETAIL_CHARS_MAX`] characters, adding an ellipsis if it was longer.
-pub(crate) fn shorten(text: &str) -> String {
+pub(crate) fn truncate_detail(text: &str) -> String {
     match text.char_indices().nth(DETAIL_CHARS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),

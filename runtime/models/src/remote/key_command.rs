@@ -66,7 +66,7 @@ impl KeyCommand {
     /// others keep using the cached key.
     pub(super) async fn key(&self, clock: &dyn Clock) -> Result<Arc<Key>, String> {
         let runs = self.state().runs;
-        let _turn = match self.unexpired(clock) {
+        let _turn = match self.unexpired_key(clock) {
             Some(cached) if clock.mono() < cached.renew_at => return Ok(cached.key),
             Some(cached) => match self.run_lock.try_lock() {
                 Ok(turn) => turn,
@@ -79,7 +79,7 @@ impl KeyCommand {
             return outcome;
         }
         let renewed = self.run(clock).await.or_else(|problem| {
-            let old = self.unexpired(clock).ok_or_else(|| problem.clone())?;
+            let old = self.unexpired_key(clock).ok_or_else(|| problem.clone())?;
             tracing::warn!(provider = %self.provider, problem, "cannot renew a provider's key; using the previous one");
             Ok::<_, String>(CachedKey {
                 renew_at: clock.mono() + RETRY_AFTER,
@@ -100,7 +100,7 @@ impl KeyCommand {
     }
 
     /// Makes the next request renew the key.
-    pub(super) fn make_due(&self) {
+    pub(super) fn force_renewal(&self) {
         if let Some(cached) = &mut self.state().cached {
             cached.renew_at = Duration::ZERO;
         }
@@ -110,7 +110,7 @@ impl KeyCommand {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn unexpired(&self, clock: &dyn Clock) -> Option<CachedKey> {
+    fn unexpired_key(&self, clock: &dyn Clock) -> Option<CachedKey> {
         self.state()
             .cached
             .clone()

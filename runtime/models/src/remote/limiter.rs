@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anthill_contracts::ports::clock::{Clock, Timestamp};
-use anthill_contracts::ports::fleet::ProviderNews;
+use anthill_contracts::ports::fleet::ProviderReport;
 use anthill_contracts::ports::model::{ModelDelay, ModelError, RequestPermit, RequestScheduler};
 use metrics::{gauge, histogram};
 use reqwest::header::HeaderMap;
@@ -123,7 +123,7 @@ impl Limiters {
     }
 
     /// Returns the status of each model that this node uses, for the other nodes.
-    pub(crate) fn peer_reports(&self) -> Vec<ProviderNews> {
+    pub(crate) fn peer_reports(&self) -> Vec<ProviderReport> {
         let by_model = self.by_model.lock().unwrap_or_else(PoisonError::into_inner);
         by_model
             .values()
@@ -172,7 +172,7 @@ impl Limiters {
             account: self.account.model(model),
         });
         // Export the gauge before the breaker first opens.
-        limiter.count_open(0.0);
+        limiter.adjust_open_gauge(0.0);
         by_model.insert(model.to_owned(), Arc::clone(&limiter));
         limiter
     }
@@ -192,7 +192,7 @@ impl Limiter {
         let came = self.clock.mono();
         let has_fallback = turns.fallback().is_some();
         if turns.are_patient() || has_fallback {
-            self.lock().breaker.trust();
+            self.lock().breaker.assume_reachable();
         }
         let _waiting = Arc::clone(&self.waiting);
         let _next = turns.next().await;
@@ -293,19 +293,19 @@ impl Limiter {
         state.breaker.apply_peer_reports(now, others.probe_at);
         match (was_open, state.breaker.outage().is_some()) {
             (false, true) => {
-                self.count_open(1.0);
+                self.adjust_open_gauge(1.0);
                 tracing::info!(
                     provider = %self.provider,
                     "other nodes get no response from the provider; sending one request at a time"
                 );
             }
-            (true, false) => self.count_open(-1.0),
+            (true, false) => self.adjust_open_gauge(-1.0),
             _ => {}
         }
     }
 
     /// Returns this model's status for the other nodes.
-    fn peer_report(&self) -> Option<ProviderNews> {
+    fn peer_report(&self) -> Option<ProviderReport> {
         let state = self.lock();
         let now = self.clock.mono();
         let wanted = state.sent.per_minute(now, self.blocked_count(&state));
@@ -335,7 +335,7 @@ impl Limiter {
 
     /// Logs and counts the opening of the breaker.
     fn report_outage(&self, failure: &AttemptFailure) {
-        self.count_open(1.0);
+        self.adjust_open_gauge(1.0);
         tracing::warn!(
             provider = %self.provider,
             reason = failure.summary(),
@@ -344,14 +344,14 @@ impl Limiter {
     }
 
     /// Adds `more` to the provider's gauge of open breakers.
-    fn count_open(&self, more: f64) {
+    fn adjust_open_gauge(&self, more: f64) {
         gauge!(OPEN_BREAKERS, "provider" => self.provider.clone()).increment(more);
     }
 }
 
 impl LimiterState {
     fn try_admit(&mut self, now: Duration, tokens: u64) -> Result<(SendTicket, AttemptKind), Duration> {
-        let wait = self.breaker.wait(now);
+        let wait = self.breaker.wait_time(now);
         if !wait.is_zero() {
             return Err(wait);
         }
@@ -363,7 +363,7 @@ impl LimiterState {
 impl Drop for Limiter {
     fn drop(&mut self) {
         if self.lock().breaker.outage().is_some() {
-            self.count_open(-1.0);
+            self.adjust_open_gauge(-1.0);
         }
     }
 }
@@ -371,7 +371,7 @@ impl Drop for Limiter {
 impl AttemptPermit<'_> {
     /// Records the rate limits in the response headers. Call it as soon as they arrive.
     pub(crate) fn record_headers(&self, headers: &HeaderMap) {
-        let limits = rate_headers::read(headers, self.limiter.clock.now());
+        let limits = rate_headers::parse_limits(headers, self.limiter.clock.now());
         self.limiter
             .update(|state, now| state.pace.record_limits(now, &self.ticket, limits));
     }
@@ -413,7 +413,7 @@ impl AttemptPermit<'_> {
     fn mark_reachable(&self, state: &mut LimiterState, now: Duration, attempt: AttemptKind) {
         if state.breaker.record_success(attempt) {
             state.pace.resume(now, &self.ticket);
-            self.limiter.count_open(-1.0);
+            self.limiter.adjust_open_gauge(-1.0);
             tracing::info!(provider = %self.limiter.provider, "the provider has recovered");
         }
     }

@@ -11,7 +11,7 @@ use anthill_contracts::ports::model::{ANSWER_TOKENS_FLOOR, ModelApi, ModelReques
 use serde_json::json;
 
 use super::dialect::{
-    CACHE, EFFORT, SCHEMA, SLOT, STALE_THOUGHTS, ServerDialect, THOUGHTS, digest, settings,
+    CACHE, EFFORT, REASONING, SCHEMA, SLOT, STALE_REASONING, ServerDialect, digest, setting_fields,
 };
 use super::failure::{AttemptFailure, FailureKind};
 use super::schema::{self, SchemaForm};
@@ -27,7 +27,7 @@ const OPTIONAL_PART_NAMES: [(&str, &[&str]); 10] = [
     ("temperature", &["temperature"]),
     ("tool_choice", &["tool_choice"]),
     (
-        STALE_THOUGHTS,
+        STALE_REASONING,
         &[
             "signature",
             "thinking",
@@ -37,7 +37,7 @@ const OPTIONAL_PART_NAMES: [(&str, &[&str]); 10] = [
         ],
     ),
     (
-        THOUGHTS,
+        REASONING,
         &[
             "reasoning",
             "reasoning_content",
@@ -213,9 +213,9 @@ impl Negotiation {
     }
 
     /// Returns the dialect to remember after the server has accepted it, or `None` if nothing changed.
-    pub(crate) fn learned(&self) -> Option<ServerDialect> {
+    pub(crate) fn learned_dialect(&self) -> Option<ServerDialect> {
         let mut dialect = (self.changes > 0).then(|| self.dialect.clone())?;
-        dialect.dropped.remove(STALE_THOUGHTS);
+        dialect.dropped.remove(STALE_REASONING);
         Some(dialect)
     }
 }
@@ -250,8 +250,8 @@ fn candidate_changes(
             }
             // Messages and Responses always support reasoning items, so a rejection concerns this
             // conversation only.
-            (THOUGHTS, _) if sent.kind != ProviderKind::Openai => vec![DialectChange::Drop(STALE_THOUGHTS)],
-            _ => match settings(sent.kind).find(|(name, _)| *name == part) {
+            (REASONING, _) if sent.kind != ProviderKind::Openai => vec![DialectChange::Drop(STALE_REASONING)],
+            _ => match setting_fields(sent.kind).find(|(name, _)| *name == part) {
                 Some((_, pointer)) => vec![DialectChange::DropSetting(digest(&json!([
                     part,
                     sent.body.pointer(pointer)

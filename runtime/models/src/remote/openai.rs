@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use super::body_context::BodyContext;
 use super::calls::ToolCallFragment;
-use super::failure::{AttemptFailure, ProviderErrorBody, shorten};
+use super::failure::{AttemptFailure, ProviderErrorBody, truncate_detail};
 use super::protocol::{
     AssembledResponse, EventAssembler, PartialResponse, StreamProgress, args_object, data_url,
 };
@@ -35,10 +35,10 @@ pub(crate) fn body(wire: &BodyContext<'_>, limit_key: &str) -> Value {
         .messages
         .iter()
         .enumerate()
-        .map(|(position, turn)| message(wire, position, turn));
+        .map(|(position, turn)| encode_message(wire, position, turn));
     body["messages"] = system.into_iter().chain(turns).collect();
     if !request.tools.is_empty() {
-        body["tools"] = request.tools.iter().map(tool).collect();
+        body["tools"] = request.tools.iter().map(tool_definition).collect();
         match &request.settings.tool_choice {
             Some(ToolChoice::Named(name)) => {
                 body["tool_choice"] = json!({ "type": "function", "function": { "name": name } });
@@ -56,7 +56,7 @@ pub(crate) fn body(wire: &BodyContext<'_>, limit_key: &str) -> Value {
     if let Some((answer, (schema, is_strict))) = request.answer_schema.as_ref().zip(wire.schema.as_ref()) {
         body["response_format"] = json!({
             "type": "json_schema",
-            "json_schema": { "name": schema::name(&answer.name), "strict": is_strict, "schema": schema },
+            "json_schema": { "name": schema::sanitize_name(&answer.name), "strict": is_strict, "schema": schema },
         });
     } else if wire.wants_object {
         body["response_format"] = json!({ "type": "json_object" });
@@ -64,7 +64,7 @@ pub(crate) fn body(wire: &BodyContext<'_>, limit_key: &str) -> Value {
     body
 }
 
-fn message(wire: &BodyContext<'_>, position: usize, message: &Message) -> Value {
+fn encode_message(wire: &BodyContext<'_>, position: usize, message: &Message) -> Value {
     match message {
         Message::User { text, images } => {
             let mut parts = wire.text_parts("text", position, text);
@@ -90,9 +90,9 @@ fn message(wire: &BodyContext<'_>, position: usize, message: &Message) -> Value 
         } => {
             let mut answer = json!({ "role": "assistant", "content": text });
             if !tool_calls.is_empty() {
-                answer["tool_calls"] = tool_calls.iter().map(earlier_call).collect();
+                answer["tool_calls"] = tool_calls.iter().map(encode_tool_call).collect();
             }
-            if let Some(state) = wire.state(state.as_ref()) {
+            if let Some(state) = wire.state_to_resend(state.as_ref()) {
                 provider_state::restore_chat_state(state, &mut answer);
             }
             answer
@@ -101,7 +101,7 @@ fn message(wire: &BodyContext<'_>, position: usize, message: &Message) -> Value 
     }
 }
 
-fn earlier_call(call: &ToolCall) -> Value {
+fn encode_tool_call(call: &ToolCall) -> Value {
     json!({
         "id": call.call,
         "type": "function",
@@ -109,7 +109,7 @@ fn earlier_call(call: &ToolCall) -> Value {
     })
 }
 
-fn tool(tool: &ToolSpec) -> Value {
+fn tool_definition(tool: &ToolSpec) -> Value {
     let mut function = json!({ "name": tool.name, "description": tool.description });
     // Passing the value to `json!` would serialize it again.
     function["parameters"] = super::tool_schema::normalize(&tool.schema);
@@ -199,7 +199,7 @@ impl ChatCompletionsStream {
         match abnormal_finish(finish) {
             Some(AbnormalFinish::Broken) => Err(AttemptFailure::transient(format!(
                 "the provider ended the response with the finish reason `{}`",
-                shorten(finish)
+                truncate_detail(finish)
             ))
             .with_final_usage()),
             Some(AbnormalFinish::Stop(stop)) => Ok(stop),
@@ -271,7 +271,7 @@ fn function_fragment(function: &Value) -> ToolCallFragment<'_> {
 }
 
 impl EventAssembler for ChatCompletionsStream {
-    fn event(
+    fn handle_event(
         &mut self,
         event: &SseEvent,
         on_text: &mut (dyn FnMut(&str) + Send),

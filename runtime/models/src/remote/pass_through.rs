@@ -7,12 +7,12 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::model::{Effort, ModelApi, ModelReply, ModelRequest, RawRequest};
 use anthill_endpoint::json::Object;
 use anthill_endpoint::survey::NEVER_ALLOWED;
-use anthill_endpoint::upstream::{Upstream, unknown_field, with_schema_in_prompt};
+use anthill_endpoint::upstream::{UpstreamRequest, unknown_field, with_schema_in_prompt};
 use serde_json::{Value, json};
 
 use super::dialect::{self, ServerDialect};
 use super::provider_state;
-use super::target::{ModelTarget, PreparedRequest, api_of};
+use super::target::{ModelTarget, PreparedRequest, api_for};
 use crate::config::{ProviderConfig, ProviderKind};
 
 /// The lowest output limit that Responses accepts.
@@ -73,7 +73,7 @@ pub(super) fn surcharge(config: &ProviderConfig, request: &ModelRequest) -> u64 
 impl ModelTarget<'_> {
     /// Whether the provider is `OpenAI` itself, which supports both Chat Completions and Responses.
     fn supports_both_protocols(self) -> bool {
-        let dialect = self.first_dialect();
+        let dialect = self.initial_dialect();
         let is_openai =
             dialect.uses_responses || self.name == "openai" && self.config.kind == ProviderKind::Responses;
         self.config.kind != ProviderKind::Anthropic
@@ -93,7 +93,7 @@ impl ModelTarget<'_> {
             _ => self.kind(dialect),
         };
         let api = if raw.api.generates() {
-            api_of(kind)
+            api_for(kind)
         } else {
             raw.api
         };
@@ -101,11 +101,11 @@ impl ModelTarget<'_> {
             .then(|| with_schema_in_prompt(raw))
             .flatten();
         let raw = moved.map_or(Cow::Borrowed(raw), Cow::Owned);
-        let keeps_states = !dialect.drops(dialect::THOUGHTS) && !dialect.drops(dialect::STALE_THOUGHTS);
+        let keeps_states = !dialect.drops(dialect::REASONING) && !dialect.drops(dialect::STALE_REASONING);
         let states = raw.resolved.states.iter().filter(|_| keeps_states);
         let states = states
             .filter_map(|(name, kept)| Some((*name, provider_state::for_provider(self.name, Some(kept))?)));
-        let mut client = Upstream::new(&raw, api, states.collect())?;
+        let mut client = UpstreamRequest::new(&raw, api, states.collect())?;
         if client.body.read::<bool>(STORE) && !self.config.allow.contains_key(STORE) {
             client.ignored.push(STORE.to_owned());
             // Chat Completions accepts `metadata` only for stored requests.
@@ -113,7 +113,7 @@ impl ModelTarget<'_> {
                 client.ignored.push("metadata".to_owned());
             }
         }
-        let mut limit = dialect.limit(request);
+        let mut limit = dialect.output_limit(request);
         if api == ModelApi::Responses && raw.api != api {
             limit = limit.max(RESPONSES_LIMIT_MIN);
         }
@@ -125,15 +125,15 @@ impl ModelTarget<'_> {
             optional.extend(
                 client
                     .has_states
-                    .then_some([dialect::THOUGHTS, dialect::STALE_THOUGHTS])
+                    .then_some([dialect::REASONING, dialect::STALE_REASONING])
                     .into_iter()
                     .flatten(),
             );
         }
         // Never drop a setting that the client chose. If the provider rejects it, the client gets that error.
-        for (_, pointer) in dialect::settings(kind) {
+        for (_, pointer) in dialect::setting_fields(kind) {
             if client.body.has(&pointer[1..].replace('/', ".")) {
-                dialect::remove(&mut body, pointer);
+                dialect::remove_field(&mut body, pointer);
             }
         }
         let dropped = dialect.prune(kind, &mut body, &mut optional);
@@ -165,7 +165,7 @@ impl ModelTarget<'_> {
         client: &Object,
         dialect: &ServerDialect,
     ) {
-        let api = api_of(kind);
+        let api = api_for(kind);
         // Translation needs a stream, in which tool arguments arrive as the model wrote them.
         let streams = raw.delivery.streams || api != raw.api;
         if streams {

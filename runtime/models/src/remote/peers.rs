@@ -19,10 +19,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::ports::fleet::{MEMBERS_MAX, ProviderNews, ProviderPace};
+use anthill_contracts::ports::fleet::{MEMBERS_MAX, ProviderRateLimit, ProviderReport};
 use reqwest::Url;
 
-use super::demand::rounded;
+use super::demand::round_rate;
 
 /// The time after which a report expires unless it is repeated.
 pub(crate) const REPORT_LIFETIME: Duration = Duration::from_secs(10);
@@ -45,7 +45,7 @@ pub(crate) struct PeerReports {
 /// The latest report of one node.
 struct ReceivedReport {
     at: Duration,
-    by_model: BTreeMap<u64, ProviderNews>,
+    by_model: BTreeMap<u64, ProviderReport>,
 }
 
 /// The values whose change triggers a report at once: the model, the log2 of its request rate, and whether it has an
@@ -58,29 +58,29 @@ pub(crate) struct PeerModelStatus {
     /// Each node's demand, in requests per minute.
     pub(crate) demands: Vec<f64>,
     /// The most recently learned rate of the account.
-    pub(crate) pace: Option<ProviderPace>,
+    pub(crate) pace: Option<ProviderRateLimit>,
     /// The time at which this node may probe, if any other node reports an outage.
     pub(crate) probe_at: Option<Duration>,
 }
 
 impl PeerReports {
     /// Stores a node's report, replacing its previous one.
-    pub(crate) fn receive(&mut self, now: Duration, from: u64, news: Vec<ProviderNews>) {
+    pub(crate) fn receive(&mut self, now: Duration, from: u64, news: Vec<ProviderReport>) {
         self.received.retain(|_, heard| now < heard.at + REPORT_LIFETIME);
         if self.received.len() < MEMBERS_MAX || self.received.contains_key(&from) {
-            let news = news.into_iter().take(ProviderNews::MODELS_MAX);
+            let news = news.into_iter().take(ProviderReport::MODELS_MAX);
             let by_model = news.map(|news| (news.about, news)).collect();
             self.received.insert(from, ReceivedReport { at: now, by_model });
         }
     }
 
     /// Combines the unexpired reports on the model whose fingerprint is `about`.
-    pub(crate) fn status_of(&self, about: u64, now: Duration) -> PeerModelStatus {
+    pub(crate) fn model_status(&self, about: u64, now: Duration) -> PeerModelStatus {
         let fresh = self
             .received
             .iter()
             .filter(|(_, heard)| now < heard.at + REPORT_LIFETIME);
-        let said: Vec<(u64, Duration, &ProviderNews)> = fresh
+        let said: Vec<(u64, Duration, &ProviderReport)> = fresh
             .filter_map(|(from, heard)| Some((*from, heard.at, heard.by_model.get(&about)?)))
             .collect();
         let paces = said.iter().filter_map(|(_, at, news)| {
@@ -106,8 +106,8 @@ impl PeerReports {
     }
 
     /// Whether `news` should be sent to the other nodes now. If so, it is recorded as sent.
-    pub(crate) fn is_due(&mut self, now: Duration, news: &[ProviderNews]) -> bool {
-        let outline = |news: &ProviderNews| {
+    pub(crate) fn record_if_due(&mut self, now: Duration, news: &[ProviderReport]) -> bool {
+        let outline = |news: &ProviderReport| {
             let rate = news.pace.and_then(|pace| pace.requests);
             (
                 news.about,
@@ -169,18 +169,18 @@ impl AccountModel {
             return PeerModelStatus::default();
         };
         let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
-        peers.status_of(about, now)
+        peers.model_status(about, now)
     }
 
     /// Builds this node's report on the model, or returns `None` if it has no demand or the account has no key.
     pub(crate) fn report(
         &self,
         wanted: f64,
-        pace: Option<ProviderPace>,
+        pace: Option<ProviderRateLimit>,
         closed_for: Option<Duration>,
-    ) -> Option<ProviderNews> {
-        let wanted = rounded(wanted);
-        (wanted > 0).then_some(ProviderNews {
+    ) -> Option<ProviderReport> {
+        let wanted = round_rate(wanted);
+        (wanted > 0).then_some(ProviderReport {
             about: self.about?,
             wanted,
             pace,

@@ -15,7 +15,7 @@ pub(crate) const BLOCKS_MAX: usize = 3 * CALLS_MAX;
 /// Assembles a response from a protocol's events.
 pub(crate) trait EventAssembler: Send {
     /// Handles one event, and passes any response text to `on_text`.
-    fn event(
+    fn handle_event(
         &mut self,
         event: &SseEvent,
         on_text: &mut (dyn FnMut(&str) + Send),
@@ -44,7 +44,7 @@ pub(crate) trait EventAssembler: Send {
     fn progress(&self) -> ResponseProgress {
         let parts = self.parts();
         let has_output =
-            !parts.content.text.is_empty() || parts.content.thought_bytes() > 0 || !parts.calls.is_empty();
+            !parts.content.text.is_empty() || parts.content.reasoning_bytes() > 0 || !parts.calls.is_empty();
         if has_output || parts.has_output || parts.tally.tokens_in.is_some() {
             ResponseProgress::Output
         } else if parts.has_event {
@@ -100,7 +100,7 @@ impl PartialResponse {
     /// Returns the size of the output that has arrived.
     pub(crate) fn output_bytes(&self) -> u64 {
         (self.content.text.len() + self.calls.bytes() + self.other_bytes) as u64
-            + self.content.thought_bytes()
+            + self.content.reasoning_bytes()
     }
 
     /// Records the first model name and the first ID that the provider reports.
@@ -162,7 +162,7 @@ impl PartialResponse {
             _ => {}
         }
         AssembledResponse {
-            thought_bytes: self.content.thought_bytes(),
+            thought_bytes: self.content.reasoning_bytes(),
             // Reasoning may replace missing text only after a normal completion.
             text: if stop == StopReason::End {
                 self.content.into_text()
@@ -218,7 +218,7 @@ impl AssembledResponse {
 
     /// Attaches `layout`, the ordered list of the response's parts with its reasoning blocks, as provider
     /// state. The reasoning counts as output even if its text is hidden.
-    pub(crate) fn with_thoughts(self, layout: Vec<Value>) -> Self {
+    pub(crate) fn with_reasoning(self, layout: Vec<Value>) -> Self {
         Self {
             thought_bytes: self.thought_bytes.max(1),
             state: Some(layout.into()),

@@ -112,7 +112,7 @@ pub(super) fn call_placeholder() -> Value {
 
 /// Returns the parts of a response in layout order, followed by any that the layout does not cover. Only reasoning of
 /// the types in `thoughts` is included, because the layout may come from another protocol.
-pub(super) fn in_order<'a>(
+pub(super) fn ordered_parts<'a>(
     layout: Option<&'a Value>,
     thoughts: &[&str],
     mut text: &'a str,

@@ -21,11 +21,11 @@ pub(crate) struct ReportedLimit {
 }
 
 /// Returns the request limit and the token limit, in that order, if the headers report them.
-pub(crate) fn read(headers: &HeaderMap, now: Timestamp) -> [Option<ReportedLimit>; 2] {
-    ["requests", "tokens"].map(|unit| limit(headers, unit, now))
+pub(crate) fn parse_limits(headers: &HeaderMap, now: Timestamp) -> [Option<ReportedLimit>; 2] {
+    ["requests", "tokens"].map(|unit| parse_limit(headers, unit, now))
 }
 
-fn limit(headers: &HeaderMap, unit: &str, now: Timestamp) -> Option<ReportedLimit> {
+fn parse_limit(headers: &HeaderMap, unit: &str, now: Timestamp) -> Option<ReportedLimit> {
     let text = |part: &str| {
         let names = [
             format!("x-ratelimit-{part}-{unit}"),

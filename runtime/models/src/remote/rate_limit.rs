@@ -20,13 +20,13 @@
 
 use std::time::Duration;
 
-use anthill_contracts::ports::fleet::ProviderPace;
+use anthill_contracts::ports::fleet::ProviderRateLimit;
 
-use super::demand::{FleetDemand, rounded};
+use super::demand::{FleetDemand, round_rate};
 use super::rate_headers::ReportedLimit;
 
 /// Maximum number of requests sent before the first response arrives.
-const FIRST_REQUESTS: u32 = 8;
+const INITIAL_BURST_MAX: u32 = 8;
 /// Maximum time that further requests wait for the first response.
 const FIRST_RESPONSE_WAIT: Duration = Duration::from_secs(5);
 /// The fraction of a known limit that is used. The margin covers requests that travel faster than earlier ones.
@@ -128,7 +128,7 @@ impl ModelRateLimiter {
         &mut self,
         now: Duration,
         demand: FleetDemand,
-        found: Option<ProviderPace>,
+        found: Option<ProviderRateLimit>,
     ) {
         self.demand = demand;
         for unit in [0, TOKENS] {
@@ -139,11 +139,11 @@ impl ModelRateLimiter {
         }
         let is_own = |learned: &LearnedRate| !learned.is_from_peers;
         if self.known[0].is_none() && !self.learned.as_ref().is_some_and(is_own) {
-            self.follow(now, found);
+            self.follow_peer_rate(now, found);
         }
     }
 
-    fn follow(&mut self, now: Duration, found: Option<ProviderPace>) {
+    fn follow_peer_rate(&mut self, now: Duration, found: Option<ProviderRateLimit>) {
         let units = found.map_or([None, None], |found| [found.requests, found.tokens]);
         let rates = units.into_iter().enumerate();
         let rates = rates.filter_map(|(unit, rate)| Some(f64::from(rate?) / 60.0 / self.average_cost(unit)));
@@ -168,7 +168,7 @@ impl ModelRateLimiter {
     }
 
     /// Returns the account's rate limit as this node has observed it, excluding reports from other nodes.
-    pub(crate) fn observed_rate(&self, now: Duration) -> Option<ProviderPace> {
+    pub(crate) fn observed_rate(&self, now: Duration) -> Option<ProviderRateLimit> {
         let learned = self.learned.as_ref().filter(|learned| !learned.is_from_peers);
         let [requests, tokens] = self.known.each_ref().map(|known| {
             let known = known.as_ref().filter(|known| known.is_per_minute());
@@ -178,9 +178,9 @@ impl ModelRateLimiter {
             .into_iter()
             .chain(learned.map(|learned| learned.per_second(now)))
             .reduce(f64::min);
-        let per_minute = |rate: f64| rounded(rate * 60.0);
+        let per_minute = |rate: f64| round_rate(rate * 60.0);
         requests.or(tokens)?;
-        Some(ProviderPace {
+        Some(ProviderRateLimit {
             requests: requests.map(per_minute),
             tokens: tokens.map(per_minute),
             ago: now
@@ -210,7 +210,7 @@ impl ModelRateLimiter {
             self.learned = None;
         }
         let cost = [1.0, tokens as f64];
-        let wait = self.wait(now, cost);
+        let wait = self.wait_time(now, cost);
         if !wait.is_zero() {
             return Err(wait);
         }
@@ -236,14 +236,14 @@ impl ModelRateLimiter {
         })
     }
 
-    fn wait(&self, now: Duration, cost: [f64; 2]) -> Duration {
+    fn wait_time(&self, now: Duration, cost: [f64; 2]) -> Duration {
         let known = self.known.iter().zip(cost);
-        let waits = known.filter_map(|(known, cost)| Some(known.as_ref()?.wait(now, cost)));
+        let waits = known.filter_map(|(known, cost)| Some(known.as_ref()?.wait_time(now, cost)));
         let silence = BLOCKED_MAX.saturating_sub(now.saturating_sub(self.last_sent_at));
         let next = self.learned.as_ref().map_or(now, |learned| learned.next);
         let response = self
             .initial_burst
-            .filter(|(_, requests)| *requests >= FIRST_REQUESTS);
+            .filter(|(_, requests)| *requests >= INITIAL_BURST_MAX);
         let response = response.map_or(now, |(since, _)| since + FIRST_RESPONSE_WAIT);
         waits
             .max()
@@ -380,7 +380,7 @@ impl LimitBucket {
         (self.left + grown).min(most)
     }
 
-    fn wait(&self, now: Duration, cost: f64) -> Duration {
+    fn wait_time(&self, now: Duration, cost: f64) -> Duration {
         // A request larger than the whole limit is sent once the bucket is full.
         let missing = (cost.min(self.capacity) - self.available(now, cost)).max(0.0);
         let growing = missing / (self.per_second * self.share);

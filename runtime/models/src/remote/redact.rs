@@ -8,8 +8,8 @@ use reqwest::Url;
 use reqwest::header::{HeaderName, HeaderValue};
 
 /// The label that replaces a key.
-const NAME: &str = "redacted";
-const MARK: &str = "[redacted]";
+const LABEL: &str = "redacted";
+const PLACEHOLDER: &str = "[redacted]";
 const LOOKALIKE_CHARS_MIN: usize = 12;
 /// A configured value of at least this length is treated as a secret, whatever its name.
 const SECRET_BYTES_MIN: usize = 16;
@@ -25,7 +25,7 @@ pub(crate) struct KeyRedactor {
 impl KeyRedactor {
     pub(crate) fn new(key: Option<&str>) -> Self {
         Self {
-            known: redact::Redactor::new(key.map(|key| (NAME, key))),
+            known: redact::Redactor::new(key.map(|key| (LABEL, key))),
         }
     }
 
@@ -44,12 +44,12 @@ impl KeyRedactor {
             .iter()
             .map(|(_, value)| value.strip_prefix("Bearer ").unwrap_or(value));
         Self {
-            known: redact::Redactor::new(values.map(|value| (NAME, value))),
+            known: redact::Redactor::new(values.map(|value| (LABEL, value))),
         }
     }
 
     /// Returns `text` with all keys redacted.
-    pub(crate) fn clean(&self, text: &str) -> String {
+    pub(crate) fn redact(&self, text: &str) -> String {
         let text = self.known.redact(text);
         let mut clean = String::with_capacity(text.len());
         let mut rest = &*text;
@@ -59,7 +59,7 @@ impl KeyRedactor {
                 .map_or(rest.len(), |length| start + length);
             let word = &rest[start..word_end];
             clean.push_str(&rest[..start]);
-            clean.push_str(if looks_like_key(word) { MARK } else { word });
+            clean.push_str(if looks_like_key(word) { PLACEHOLDER } else { word });
             rest = &rest[word_end..];
         }
         clean.push_str(rest);

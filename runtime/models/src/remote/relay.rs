@@ -87,7 +87,7 @@ impl PassThroughRelay {
         }
         let mut events = event(&sse.name, data);
         if raw.delivery.is_receipt {
-            events = with_receipt(&events, &self.gatherer.id(), raw);
+            events = with_client_id(&events, &self.gatherer.id(), raw);
         }
         if let Some(opening) = self.opening.as_mut().filter(|_| stage == StreamStage::Opening) {
             opening.push_str(&events);
@@ -106,7 +106,7 @@ impl PassThroughRelay {
     }
 }
 
-fn with_receipt(json: &str, id: &str, raw: &RawRequest) -> String {
+fn with_client_id(json: &str, id: &str, raw: &RawRequest) -> String {
     if id.is_empty() {
         return json.to_owned();
     }
@@ -114,7 +114,7 @@ fn with_receipt(json: &str, id: &str, raw: &RawRequest) -> String {
 }
 
 impl EventAssembler for Relay<'_> {
-    fn event(
+    fn handle_event(
         &mut self,
         sse: &SseEvent,
         on_text: &mut (dyn FnMut(&str) + Send),
@@ -123,13 +123,13 @@ impl EventAssembler for Relay<'_> {
         let deltas = self.deltas;
         match &mut self.mode {
             RelayMode::PassThrough(passing) => {
-                let progress = self.inner.event(sse, on_text)?;
+                let progress = self.inner.handle_event(sse, on_text)?;
                 if let Some(relayed) = passing.handle_event(raw, sse) {
                     deltas(ModelDelta::Relayed(relayed));
                 }
                 Ok(progress)
             }
-            RelayMode::Translating(writer, stops) => self.inner.event(sse, &mut |text| {
+            RelayMode::Translating(writer, stops) => self.inner.handle_event(sse, &mut |text| {
                 on_text(text);
                 let text = stops.push(text);
                 if raw.delivery.streams && !text.is_empty() {
@@ -150,7 +150,7 @@ impl EventAssembler for Relay<'_> {
     fn has_relayed(&self) -> bool {
         match &self.mode {
             RelayMode::PassThrough(passing) => passing.opening.is_none(),
-            RelayMode::Translating(writer, _) => !writer.written().is_empty(),
+            RelayMode::Translating(writer, _) => !writer.streamed_text().is_empty(),
         }
     }
 
@@ -194,9 +194,9 @@ impl EventAssembler for Relay<'_> {
                 complete_calls(&mut answer, raw);
                 let output = ModelOutput {
                     stop_sequence: cut.map(|(_, sequence)| sequence.clone()),
-                    ..output_of(&answer, request, raw, writer.written())
+                    ..to_model_output(&answer, request, raw, writer.streamed_text())
                 };
-                let response = output.response(raw);
+                let response = output.response_body(raw);
                 if raw.delivery.streams {
                     relay(writer.end(&response));
                 }
@@ -234,7 +234,7 @@ fn complete_calls(response: &mut AssembledResponse, raw: &RawRequest) {
 }
 
 /// Converts a response for translation. `written` is the text that the client has already received.
-fn output_of(
+fn to_model_output(
     response: &AssembledResponse,
     request: &ModelRequest,
     raw: &RawRequest,
@@ -261,7 +261,7 @@ fn output_of(
         calls: calls.collect(),
         stop: response.stop,
         stop_sequence: None,
-        usage: response.tally.settle(request, response.is_empty()).0,
+        usage: response.tally.billable_usage(request, response.is_empty()).0,
         reasoning_tokens: response.tally.reasoning.unwrap_or(0),
     }
 }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::body_context::BodyContext;
 use super::calls::ToolCallFragment;
 use super::content::ContentBuffer;
-use super::failure::{AttemptFailure, ProviderErrorBody, shorten};
+use super::failure::{AttemptFailure, ProviderErrorBody, truncate_detail};
 use super::protocol::{
     AssembledResponse, BLOCKS_MAX, EventAssembler, PartialResponse, StreamProgress, args_object, data_url,
 };
@@ -41,7 +41,7 @@ pub(crate) fn body(wire: &BodyContext<'_>) -> Value {
     }
     body["input"] = input.into();
     if !request.tools.is_empty() {
-        body["tools"] = request.tools.iter().map(tool).collect();
+        body["tools"] = request.tools.iter().map(tool_definition).collect();
         match &request.settings.tool_choice {
             Some(ToolChoice::Named(name)) => {
                 body["tool_choice"] = json!({ "type": "function", "name": name });
@@ -57,7 +57,7 @@ pub(crate) fn body(wire: &BodyContext<'_>) -> Value {
         body["temperature"] = json!(temperature);
     }
     if let Some((answer, (schema, is_strict))) = request.answer_schema.as_ref().zip(wire.schema.as_ref()) {
-        let name = schema::name(&answer.name);
+        let name = schema::sanitize_name(&answer.name);
         body["text"]["format"] =
             json!({ "type": "json_schema", "name": name, "strict": is_strict, "schema": schema });
     }
@@ -65,7 +65,7 @@ pub(crate) fn body(wire: &BodyContext<'_>) -> Value {
 }
 
 /// Returns a tool definition. Without `strict: false`, the API would make every argument required.
-fn tool(tool: &ToolSpec) -> Value {
+fn tool_definition(tool: &ToolSpec) -> Value {
     json!({
         "type": "function",
         "name": tool.name,
@@ -91,8 +91,12 @@ fn add_items(wire: &BodyContext<'_>, position: usize, message: &Message, items: 
             tool_calls,
             state,
         } => {
-            let slots =
-                provider_state::in_order(wire.state(state.as_ref()), &["reasoning"], text, tool_calls);
+            let slots = provider_state::ordered_parts(
+                wire.state_to_resend(state.as_ref()),
+                &["reasoning"],
+                text,
+                tool_calls,
+            );
             items.extend(slots.into_iter().map(|slot| match slot {
                 LayoutPart::Thought(item) => item.clone(),
                 LayoutPart::Text(text, Value::Null) => {
@@ -135,7 +139,7 @@ enum ResponseEnd {
 
 impl ResponsesStream {
     /// Handles the final response object. `status` is the event's status, used if the object has none.
-    fn end(&mut self, status: &str, response: &Value) -> Result<StreamProgress, AttemptFailure> {
+    fn handle_end(&mut self, status: &str, response: &Value) -> Result<StreamProgress, AttemptFailure> {
         self.parts.record_identity(response);
         self.parts
             .tally
@@ -156,7 +160,7 @@ impl ResponsesStream {
             (status, reason) => {
                 let said = ProviderErrorBody::from_value(response, false)
                     .map(|said| AttemptFailure::from_inline_error(&said));
-                let why = shorten(reason.unwrap_or(status));
+                let why = truncate_detail(reason.unwrap_or(status));
                 let failure = said.unwrap_or_else(|| {
                     AttemptFailure::transient(format!("the provider ended the response as `{why}`"))
                 });
@@ -168,7 +172,7 @@ impl ResponsesStream {
 }
 
 impl EventAssembler for ResponsesStream {
-    fn event(
+    fn handle_event(
         &mut self,
         event: &SseEvent,
         on_text: &mut (dyn FnMut(&str) + Send),
@@ -181,7 +185,7 @@ impl EventAssembler for ResponsesStream {
         };
         self.parts.has_event = true;
         if data["object"] == "response" {
-            return self.end("completed", &data);
+            return self.handle_end("completed", &data);
         }
         let kind = data["type"].as_str().unwrap_or(&event.name);
         match kind.strip_prefix("response.").unwrap_or_default() {
@@ -199,7 +203,7 @@ impl EventAssembler for ResponsesStream {
             }
             "output_item.done" => self.items.extend(data.get_mut("item").map(Value::take)),
             status @ ("completed" | "incomplete" | "failed" | "cancelled") => {
-                return self.end(status, &data["response"]);
+                return self.handle_end(status, &data["response"]);
             }
             _ => self.parts.other_bytes += data["delta"].as_str().map_or(0, str::len),
         }
@@ -265,7 +269,7 @@ impl EventAssembler for ResponsesStream {
         let mut answer = parts.into_response(stop);
         answer.call_offsets = call_places;
         if has_thoughts {
-            return Ok(answer.with_thoughts(layout));
+            return Ok(answer.with_reasoning(layout));
         }
         answer.state = layout
             .iter()

@@ -34,7 +34,7 @@ use super::target::{ModelTarget, PreparedRequest};
 use super::time_left::TimeLeft;
 use super::transport::ProviderHttpRequest;
 use super::usage::ReportedUsage;
-use super::{RemoteProvider, calls, counts_tokens, free_step, pass_through, vertex};
+use super::{RemoteProvider, calls, free_reply, is_token_count, pass_through, vertex};
 use crate::catalog::ModelFacts;
 use crate::config::ProviderKind;
 use crate::estimate;
@@ -94,7 +94,7 @@ impl<'a> RequestRetryLoop<'a> {
             target,
             turns,
             limiter: remote.limiters.for_model(request.model.name()),
-            negotiation: Negotiation::new(known.unwrap_or_else(|| target.first_dialect())),
+            negotiation: Negotiation::new(known.unwrap_or_else(|| target.initial_dialect())),
             left: TimeLeft::new(left, Arc::clone(&remote.clock)),
             progress,
             last_failure: None,
@@ -137,13 +137,17 @@ impl<'a> RequestRetryLoop<'a> {
             let (failure, tally) = match self.send(&mut outgoing, &admission, deltas).await {
                 SendOutcome::Answered(answer) => {
                     admission.record_success(answer.tally.rate_limit_tokens());
-                    return Ok(self.reply(*answer, &outgoing));
+                    return Ok(self.build_reply(*answer, &outgoing));
                 }
                 SendOutcome::Expired(tally) => {
                     let error = self.timeout_error();
                     let text = error.to_string();
                     let next = AfterFailure::Stop(self.give_up(error));
-                    return Ok(self.paid_failure(text, (tally.unfinished(), outgoing.limit), next));
+                    return Ok(self.billed_failure(
+                        text,
+                        (tally.without_provisional_counts(), outgoing.limit),
+                        next,
+                    ));
                 }
                 SendOutcome::Failed(failure, tally) => (failure, tally),
             };
@@ -161,7 +165,7 @@ impl<'a> RequestRetryLoop<'a> {
                 let paid = if is_paid {
                     self.bill(charge, false)
                 } else {
-                    free_step(self.request)
+                    free_reply(self.request)
                 };
                 return Ok(ModelReply {
                     text: rejection.text,
@@ -171,7 +175,7 @@ impl<'a> RequestRetryLoop<'a> {
                 });
             }
             match self.handle_failure(failure, outage, &outgoing, deltas) {
-                next if is_paid => return Ok(self.paid_failure(text, charge, next)),
+                next if is_paid => return Ok(self.billed_failure(text, charge, next)),
                 AfterFailure::Stop(error) => return Err(error),
                 AfterFailure::Retry(_) | AfterFailure::RetryAtFullLimit => self.last_failure = Some(text),
             }
@@ -185,7 +189,7 @@ impl<'a> RequestRetryLoop<'a> {
         deltas: &DeltaSink,
     ) -> SendOutcome {
         if self.progress.sent == 0 {
-            self.with_retries(RetryBudget::record_request);
+            self.with_retry_budget(RetryBudget::record_request);
         }
         self.progress.sent += 1;
         if let Some(parent) = self.turns.span().and_then(|span| span.to_string().parse().ok()) {
@@ -213,10 +217,10 @@ impl<'a> RequestRetryLoop<'a> {
         let outcome = self.left.spend(exchange.instrument(span)).await;
         let tally = assembly.parts().tally;
         let lasted = self.remote.clock.mono().saturating_sub(started);
-        self.produced_max = estimate::produced_tokens_max(assembly.parts().output_bytes(), lasted);
+        self.produced_max = estimate::output_tokens_max(assembly.parts().output_bytes(), lasted);
         self.is_partly_relayed = assembly.has_relayed() && raw.is_some_and(|raw| raw.resolved.is_plain_call);
         match outcome
-            .map(|outcome| outcome.and_then(|()| assembly.finish().map_err(AttemptFailure::accepted)))
+            .map(|outcome| outcome.and_then(|()| assembly.finish().map_err(AttemptFailure::mark_accepted)))
         {
             Ok(Ok(answer)) => SendOutcome::Answered(Box::new(answer)),
             Ok(Err(failure)) => SendOutcome::Failed(failure, tally),
@@ -236,7 +240,7 @@ impl<'a> RequestRetryLoop<'a> {
         let tally = if failure.has_final_usage {
             tally
         } else {
-            tally.unfinished()
+            tally.without_provisional_counts()
         };
         (tally, produced.map_or(limit, |produced| produced.min(limit)))
     }
@@ -325,7 +329,7 @@ impl<'a> RequestRetryLoop<'a> {
         }
         self.progress.failed += 1;
         let backoff = &self.remote.backoff;
-        let wait = backoff.wait(self.progress.failed, failure.retry_after());
+        let wait = backoff.delay(self.progress.failed, failure.retry_after());
         let is_patient = self.turns.are_patient();
         if self.progress.failed > retries_max {
             let outage = (is_patient || has_fallback)
@@ -334,14 +338,14 @@ impl<'a> RequestRetryLoop<'a> {
             return (is_patient && !(has_fallback && outage.is_some())).then(|| outage.unwrap_or(wait));
         }
         // Retrying a rate-limited request at the permitted rate adds no load, so it needs no budget.
-        if !failure.is_rate_limited && !self.with_retries(RetryBudget::try_acquire) {
+        if !failure.is_rate_limited && !self.with_retry_budget(RetryBudget::try_acquire) {
             counter!(REFUSED_RETRIES_TOTAL, "provider" => self.target.name.to_owned()).increment(1);
-            return (is_patient && !has_fallback).then(|| backoff.wait(u32::MAX, None));
+            return (is_patient && !has_fallback).then(|| backoff.delay(u32::MAX, None));
         }
         Some(wait)
     }
 
-    fn with_retries<T>(&self, act: impl FnOnce(&mut RetryBudget, Duration) -> T) -> T {
+    fn with_retry_budget<T>(&self, act: impl FnOnce(&mut RetryBudget, Duration) -> T) -> T {
         let mut retries = self.remote.retries.lock().unwrap_or_else(PoisonError::into_inner);
         act(&mut retries, self.remote.clock.mono())
     }
@@ -349,7 +353,7 @@ impl<'a> RequestRetryLoop<'a> {
     /// Reclassifies a rejection as an account error if several requests in a row got the same message.
     fn detect_account_error(&self, failure: AttemptFailure, request: &PreparedRequest) -> AttemptFailure {
         if failure.kind != FailureKind::Refused
-            || super::rejects_paging(self.request, &failure.detail)
+            || super::rejects_expand_tool(self.request, &failure.detail)
             || !self
                 .remote
                 .rejections
@@ -405,7 +409,7 @@ impl<'a> RequestRetryLoop<'a> {
 
     /// Returns a reply with the cost of an attempt that the provider accepted, and remembers the accepted dialect.
     fn bill(&self, (tally, limit): (ReportedUsage, u32), is_silent: bool) -> ModelReply {
-        if let Some(dialect) = self.negotiation.learned() {
+        if let Some(dialect) = self.negotiation.learned_dialect() {
             let mut dialects = self
                 .remote
                 .dialects
@@ -417,8 +421,8 @@ impl<'a> RequestRetryLoop<'a> {
             dialects.insert(self.request.model.name().to_owned(), dialect);
         }
         let mut sent = Cow::Borrowed(self.request);
-        if counts_tokens(self.request) {
-            return free_step(self.request);
+        if is_token_count(self.request) {
+            return free_reply(self.request);
         }
         if limit < sent.answer_tokens_max {
             sent.to_mut().answer_tokens_max = limit;
@@ -433,7 +437,7 @@ impl<'a> RequestRetryLoop<'a> {
 
     /// Returns the reply for a billed failure. It costs tokens and money but no step, because retries must not use up a
     /// task's steps.
-    fn paid_failure(&self, text: String, charge: (ReportedUsage, u32), next: AfterFailure) -> ModelReply {
+    fn billed_failure(&self, text: String, charge: (ReportedUsage, u32), next: AfterFailure) -> ModelReply {
         let billed = self.bill(charge, false);
         ModelReply {
             text,
@@ -444,7 +448,7 @@ impl<'a> RequestRetryLoop<'a> {
         }
     }
 
-    fn reply(&self, response: AssembledResponse, prepared_request: &PreparedRequest) -> ModelReply {
+    fn build_reply(&self, response: AssembledResponse, prepared_request: &PreparedRequest) -> ModelReply {
         self.remote.rejections.record_success();
         self.remote.limiters.record_outcome(None);
         let request = self.request;

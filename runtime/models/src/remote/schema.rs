@@ -51,7 +51,7 @@ pub(crate) enum SchemaForm {
 /// Returns the schema to send and whether it is closed (allows no additional properties), or `None` if the
 /// protocol cannot express it.
 pub(crate) fn for_protocol(schema: &Value, kind: ProviderKind, form: SchemaForm) -> Option<(Value, bool)> {
-    let narrowing = SchemaCloser {
+    let narrowing = ClosedSchemaBuilder {
         root: schema,
         requires_all: kind != ProviderKind::Anthropic,
         keeps_patterns: form == SchemaForm::Full,
@@ -61,7 +61,7 @@ pub(crate) fn for_protocol(schema: &Value, kind: ProviderKind, form: SchemaForm)
     if kind == ProviderKind::Anthropic {
         let closed = closed?;
         return Complexity::default()
-            .admits(&closed, &closed, 0)
+            .is_within_limits(&closed, &closed, 0)
             .then_some((closed, true));
     }
     match closed {
@@ -99,7 +99,7 @@ pub(crate) fn has_patterns(schema: &Value) -> bool {
 }
 
 /// Converts a schema's name to the characters and length that `OpenAI` allows.
-pub(crate) fn name(name: &str) -> String {
+pub(crate) fn sanitize_name(name: &str) -> String {
     let clean: String = name
         .chars()
         .take(NAME_CHARS_MAX)
@@ -119,7 +119,7 @@ pub(crate) fn name(name: &str) -> String {
 }
 
 /// Converts a schema and its subschemas to the closed form.
-struct SchemaCloser<'a> {
+struct ClosedSchemaBuilder<'a> {
     root: &'a Value,
     /// Whether every property must be required, and optional ones nullable instead.
     requires_all: bool,
@@ -127,7 +127,7 @@ struct SchemaCloser<'a> {
     visits: Cell<u32>,
 }
 
-impl SchemaCloser<'_> {
+impl ClosedSchemaBuilder<'_> {
     fn close(&self, schema: &Value, depth: usize) -> Option<Value> {
         let fields = schema.as_object().filter(|_| self.may_visit(depth))?;
         let mut closed = self.close_fields(fields, depth)?;
@@ -156,7 +156,7 @@ impl SchemaCloser<'_> {
             return self.close_combination(base, key, parts, depth + 1);
         }
         let is_kept = |(key, value): &(&String, &Value)| match (key.as_str(), value.as_str()) {
-            ("pattern", Some(pattern)) => self.keeps_patterns && is_simple(pattern),
+            ("pattern", Some(pattern)) => self.keeps_patterns && is_supported_pattern(pattern),
             ("format", Some(format)) => self.keeps_patterns && FORMATS.contains(&format),
             (key, _) => COPIED_KEYWORDS.contains(&key),
         };
@@ -213,7 +213,7 @@ impl SchemaCloser<'_> {
     fn merge(&self, base: &mut Map<String, Value>, part: &Value, depth: usize) -> Option<()> {
         for (key, value) in part.as_object().filter(|_| self.may_visit(depth))? {
             match (key.as_str(), base.get_mut(key), value) {
-                ("$ref", ..) => self.merge(base, resolve(self.root, value)?, depth + 1)?,
+                ("$ref", ..) => self.merge(base, resolve_ref(self.root, value)?, depth + 1)?,
                 ("required" | "allOf", Some(Value::Array(known)), Value::Array(more)) => {
                     let more: Vec<Value> = more
                         .iter()
@@ -260,7 +260,7 @@ impl SchemaCloser<'_> {
             let mut property = self.close(property, depth + 1)?;
             if self.requires_all && !required.contains(&name.as_str()) {
                 required.push(name);
-                property = or_null(property);
+                property = make_nullable(property);
             }
             closed.insert(name.clone(), property);
         }
@@ -286,7 +286,7 @@ struct Complexity {
 impl Complexity {
     /// Whether Anthropic accepts this subschema. References are followed, so a recursive schema fails at the depth
     /// limit.
-    fn admits(&mut self, root: &Value, schema: &Value, depth: usize) -> bool {
+    fn is_within_limits(&mut self, root: &Value, schema: &Value, depth: usize) -> bool {
         self.visits += 1;
         let mut constants = schema["enum"]
             .as_array()
@@ -300,13 +300,14 @@ impl Complexity {
             return false;
         }
         if let Some(reference) = schema.get("$ref") {
-            return resolve(root, reference).is_some_and(|target| self.admits(root, target, depth + 1));
+            return resolve_ref(root, reference)
+                .is_some_and(|target| self.is_within_limits(root, target, depth + 1));
         }
         let properties = || schema["properties"].as_object().into_iter().flatten();
         for (name, property) in properties() {
             let mut required = schema["required"].as_array().into_iter().flatten();
             self.optional += u32::from(!required.any(|own| own == name));
-            let property = resolve(root, &property["$ref"]).unwrap_or(property);
+            let property = resolve_ref(root, &property["$ref"]).unwrap_or(property);
             self.unions += u32::from(property["anyOf"].is_array() || property["type"].is_array());
         }
         let choices = schema["anyOf"].as_array().into_iter().flatten();
@@ -316,16 +317,16 @@ impl Complexity {
             .chain(schema.get("items"));
         self.optional <= OPTIONAL_MAX
             && self.unions <= UNIONS_MAX
-            && parts.all(|part| self.admits(root, part, depth + 1))
+            && parts.all(|part| self.is_within_limits(root, part, depth + 1))
     }
 }
 
-fn resolve<'a>(root: &'a Value, reference: &Value) -> Option<&'a Value> {
+fn resolve_ref<'a>(root: &'a Value, reference: &Value) -> Option<&'a Value> {
     root.pointer(reference.as_str()?.strip_prefix('#')?)
 }
 
 /// Whether a pattern avoids what grammars cannot express: lookaround, word boundaries and backreferences.
-fn is_simple(pattern: &str) -> bool {
+fn is_supported_pattern(pattern: &str) -> bool {
     let is_unsupported = |pair: &[u8]| matches!(pair, [b'\\', b'b' | b'B' | b'1'..=b'9']);
     !["(?=", "(?!", "(?<"].iter().any(|group| pattern.contains(group))
         && !pattern.as_bytes().windows(2).any(is_unsupported)
@@ -341,7 +342,7 @@ fn is_object(fields: &Map<String, Value>) -> bool {
 }
 
 /// Makes the schema of an optional field nullable. A model that is forced to write a value would invent one.
-fn or_null(schema: Value) -> Value {
+fn make_nullable(schema: Value) -> Value {
     let kinds = schema["type"].as_array();
     if kinds.is_some_and(|kinds| kinds.iter().any(|kind| kind == "null")) {
         return schema;

@@ -8,14 +8,14 @@ use serde_json::json;
 use super::failure::AttemptFailure;
 use super::protocol::{AssembledResponse, EventAssembler, PartialResponse, StreamProgress};
 use super::sse::SseEvent;
-use super::usage::{ReportedUsage, count};
+use super::usage::{ReportedUsage, read_count};
 
 /// Assembles a response that is a single JSON object.
 #[derive(Default)]
 pub(super) struct SingleObjectAssembler(PartialResponse);
 
 impl EventAssembler for SingleObjectAssembler {
-    fn event(
+    fn handle_event(
         &mut self,
         sse: &SseEvent,
         _: &mut (dyn FnMut(&str) + Send),
@@ -36,7 +36,7 @@ impl EventAssembler for SingleObjectAssembler {
             .record_identity(&json!({ "model": response.text("model") }));
         self.0.has_event = true;
         self.0.tally = ReportedUsage {
-            tokens_in: count(&usage, "/prompt_tokens").or_else(|| count(&usage, "/total_tokens")),
+            tokens_in: read_count(&usage, "/prompt_tokens").or_else(|| read_count(&usage, "/total_tokens")),
             tokens_out: Some(0),
             ..ReportedUsage::default()
         };

@@ -89,9 +89,9 @@ impl SseDecoder {
                 self.form = self.detect_format(byte)?;
             }
             match self.form {
-                BodyFormat::Unknown => self.leading_byte(byte)?,
-                BodyFormat::Values => self.value_byte(byte, events)?,
-                BodyFormat::Events => self.event_byte(byte, events)?,
+                BodyFormat::Unknown => self.handle_leading_byte(byte)?,
+                BodyFormat::Values => self.handle_value_byte(byte, events)?,
+                BodyFormat::Events => self.handle_event_byte(byte, events)?,
             }
         }
         Ok(())
@@ -126,7 +126,7 @@ impl SseDecoder {
     }
 
     /// Skips leading whitespace. Bytes of a byte order mark are buffered, so that they count towards the size limit.
-    fn leading_byte(&mut self, byte: u8) -> Result<(), SseError> {
+    fn handle_leading_byte(&mut self, byte: u8) -> Result<(), SseError> {
         match byte {
             0xEF | 0xBB | 0xBF => self.push_byte(byte),
             _ => Ok(()),
@@ -141,7 +141,7 @@ impl SseDecoder {
         Ok(())
     }
 
-    fn value_byte(&mut self, byte: u8, events: &mut Vec<SseEvent>) -> Result<(), SseError> {
+    fn handle_value_byte(&mut self, byte: u8, events: &mut Vec<SseEvent>) -> Result<(), SseError> {
         self.discard_bom();
         if self.line.is_empty() && byte.is_ascii_whitespace() {
             return Ok(());
@@ -167,7 +167,7 @@ impl SseDecoder {
         Ok(())
     }
 
-    fn event_byte(&mut self, byte: u8, events: &mut Vec<SseEvent>) -> Result<(), SseError> {
+    fn handle_event_byte(&mut self, byte: u8, events: &mut Vec<SseEvent>) -> Result<(), SseError> {
         self.discard_bom();
         let after_return = std::mem::replace(&mut self.after_return, byte == b'\r');
         match byte {
@@ -200,15 +200,15 @@ impl SseDecoder {
         let value = value.strip_prefix(' ').unwrap_or(value);
         match field {
             "event" => value.clone_into(&mut self.name),
-            "data" => self.data_line(value, events),
+            "data" => self.push_data_line(value, events),
             ERROR_EVENT => {
                 self.dispatch(events);
                 ERROR_EVENT.clone_into(&mut self.name);
-                self.data_line(value, events);
+                self.push_data_line(value, events);
                 self.dispatch(events);
             }
             // JSON without a field name: an error that the server wrote directly into the stream.
-            _ if line.starts_with('{') => self.data_line(line, events),
+            _ if line.starts_with('{') => self.push_data_line(line, events),
             // Comments have an empty field name. IDs and retry times are not used.
             _ => {}
         }
@@ -217,12 +217,12 @@ impl SseDecoder {
 
     /// Appends a line to the event's data. If the data so far is one line with a complete value, the server omitted the
     /// blank line after it, so that event is emitted first.
-    fn data_line(&mut self, value: &str, events: &mut Vec<SseEvent>) {
+    fn push_data_line(&mut self, value: &str, events: &mut Vec<SseEvent>) {
         #[cfg(test)]
         {
             self.work += if self.data_lines == 1 { self.data.len() } else { 0 };
         }
-        if self.data_lines == 1 && is_whole(&self.data) {
+        if self.data_lines == 1 && is_complete_value(&self.data) {
             let name = self.name.clone();
             self.dispatch(events);
             self.name = name;
@@ -246,7 +246,7 @@ impl SseDecoder {
 }
 
 /// Whether a text is one JSON value, or the end marker.
-fn is_whole(data: &str) -> bool {
+fn is_complete_value(data: &str) -> bool {
     data.trim() == DONE || serde_json::from_str::<IgnoredAny>(data).is_ok()
 }
 

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use anthill_contracts::ports::model::{Message, ModelApi, ModelRequest};
 use anthill_endpoint::json::Object;
-use anthill_endpoint::upstream::Upstream;
+use anthill_endpoint::upstream::UpstreamRequest;
 use reqwest::Url;
 use reqwest::header::HeaderMap;
 use serde_json::Value;
@@ -40,7 +40,7 @@ pub(crate) struct PreparedRequest {
     /// The body, or the fields to add to the body of `client`.
     pub(crate) body: Value,
     /// The request from a client of the model endpoint, if this forwards one.
-    pub(crate) client: Option<Upstream>,
+    pub(crate) client: Option<UpstreamRequest>,
     /// The output limit in tokens.
     pub(crate) limit: u32,
     /// The names of the optional parts that the request contains.
@@ -51,7 +51,7 @@ pub(crate) struct PreparedRequest {
 
 impl ModelTarget<'_> {
     /// Returns the dialect to use until another one is learned.
-    pub(crate) fn first_dialect(self) -> ServerDialect {
+    pub(crate) fn initial_dialect(self) -> ServerDialect {
         let url = self.config.endpoint(self.name).ok();
         let host = url.as_ref().and_then(Url::host_str).unwrap_or_default();
         ServerDialect {
@@ -72,7 +72,7 @@ impl ModelTarget<'_> {
 
     /// Returns the API that the first request uses.
     pub(crate) fn api(self) -> ModelApi {
-        api_of(self.kind(&self.first_dialect()))
+        api_for(self.kind(&self.initial_dialect()))
     }
 
     /// Builds a request in this dialect.
@@ -84,9 +84,10 @@ impl ModelTarget<'_> {
             ProviderKind::Openai => openai::body(&wire, dialect.limit_key()),
             ProviderKind::Responses => responses::body(&wire),
         };
-        let mut optional = wire.finish(&mut body);
+        let mut optional = wire.add_cache_fields(&mut body);
         let own = self.facts.options.extras();
-        let settings = dialect::settings(kind).map(|(_, pointer)| (pointer, body.pointer(pointer).cloned()));
+        let settings =
+            dialect::setting_fields(kind).map(|(_, pointer)| (pointer, body.pointer(pointer).cloned()));
         let settings: Vec<_> = settings.collect();
         self.config.extras().add_body(&mut body);
         own.add_body(&mut body);
@@ -97,13 +98,13 @@ impl ModelTarget<'_> {
             }
         }
         if let Some(passed) = &request.settings.passed {
-            passed.add_to(api_of(kind), &mut body);
+            passed.add_to(api_for(kind), &mut body);
         }
         let dropped = dialect.prune(kind, &mut body, &mut optional);
         PreparedRequest {
             optional,
             dropped,
-            ..self.base_request(kind, api_of(kind), body, wire.limit)
+            ..self.base_request(kind, api_for(kind), body, wire.limit)
         }
     }
 
@@ -118,7 +119,7 @@ impl ModelTarget<'_> {
         let own = self.facts.options.extras();
         let mut url = self
             .config
-            .url(self.name, path_of(kind, api))
+            .url(self.name, url_path(kind, api))
             .expect("the configuration was checked");
         own.add_query(&mut url);
         let mut headers = HeaderMap::new();
@@ -152,7 +153,7 @@ impl ModelTarget<'_> {
             request.url = self
                 .config
                 .with_base_url(replica)
-                .url(self.name, path_of(request.kind, request.api))
+                .url(self.name, url_path(request.kind, request.api))
                 .expect("the configuration was checked");
             self.facts.options.extras().add_query(&mut request.url);
         }
@@ -222,7 +223,7 @@ impl ModelTarget<'_> {
         BodyContext {
             request,
             system,
-            limit: dialect.limit(request),
+            limit: dialect.output_limit(request),
             schema: sent,
             wants_object,
             kind,
@@ -238,7 +239,7 @@ impl PreparedRequest {
     /// Serializes the body for sending. A client's body is moved out in the process.
     pub(crate) fn take_body(&mut self) -> String {
         match &mut self.client {
-            Some(client) => merged(std::mem::take(&mut client.body), &self.body).to_string(),
+            Some(client) => merge_fields(std::mem::take(&mut client.body), &self.body).to_string(),
             None => serde_json::to_string(&SchemaOrdered::new(&self.body)).expect("a value is JSON"),
         }
     }
@@ -254,7 +255,7 @@ impl PreparedRequest {
     }
 }
 
-pub(super) const fn api_of(kind: ProviderKind) -> ModelApi {
+pub(super) const fn api_for(kind: ProviderKind) -> ModelApi {
     match kind {
         ProviderKind::Anthropic => ModelApi::Messages,
         ProviderKind::Openai => ModelApi::Chat,
@@ -262,7 +263,7 @@ pub(super) const fn api_of(kind: ProviderKind) -> ModelApi {
     }
 }
 
-const fn path_of(kind: ProviderKind, api: ModelApi) -> &'static str {
+const fn url_path(kind: ProviderKind, api: ModelApi) -> &'static str {
     match api {
         ModelApi::Embeddings => "embeddings",
         ModelApi::TokenCount => "messages/count_tokens",
@@ -271,11 +272,11 @@ const fn path_of(kind: ProviderKind, api: ModelApi) -> &'static str {
 }
 
 /// Sets the fields of `own` in a client's body. Nested objects are merged.
-fn merged(mut client: Object, own: &Value) -> Object {
+fn merge_fields(mut client: Object, own: &Value) -> Object {
     for (name, value) in own.as_object().into_iter().flatten() {
         match client.get(name) {
             Some(known) if value.is_object() && known.get().starts_with('{') => {
-                client.set(name, &merged(client.object(name), value));
+                client.set(name, &merge_fields(client.object(name), value));
             }
             _ => client.set(name, value),
         }

@@ -32,7 +32,7 @@ pub(super) fn normalize(schema: &Value) -> Value {
         .trim_start()
         .into();
     }
-    add_items(&mut root);
+    add_missing_items(&mut root);
     root
 }
 
@@ -76,17 +76,19 @@ fn merge_parts(schema: &Value, root: &mut Value) {
         .collect();
 }
 
-fn add_items(schema: &mut Value) {
+fn add_missing_items(schema: &mut Value) {
     if schema["type"] == "array" && schema.get("items").is_none() {
         schema["items"] = json!({});
     }
     for (key, value) in schema.as_object_mut().into_iter().flatten() {
         match (key.as_str(), value) {
             ("properties" | "$defs" | "definitions", Value::Object(named)) => {
-                named.values_mut().for_each(add_items);
+                named.values_mut().for_each(add_missing_items);
             }
-            ("anyOf" | "oneOf" | "allOf", Value::Array(parts)) => parts.iter_mut().for_each(add_items),
-            ("items" | "additionalProperties", inner) => add_items(inner),
+            ("anyOf" | "oneOf" | "allOf", Value::Array(parts)) => {
+                parts.iter_mut().for_each(add_missing_items)
+            }
+            ("items" | "additionalProperties", inner) => add_missing_items(inner),
             _ => {}
         }
     }

@@ -14,7 +14,7 @@ use reqwest::{Client, Response, Url};
 use super::backoff::retry_after;
 use super::connections::Connections;
 use super::credentials::Credentials;
-use super::failure::{AttemptFailure, FailureKind, ProviderErrorBody, shorten};
+use super::failure::{AttemptFailure, FailureKind, ProviderErrorBody, truncate_detail};
 use super::key::Key;
 use super::protocol::{EventAssembler, StreamProgress};
 use super::redact::KeyRedactor;
@@ -158,9 +158,9 @@ impl HttpTransport {
         let headers = &HeaderMap::new();
         let sent = ProviderHttpRequest { url, headers, body };
         let mut key = self.credentials.current(&*self.clock).await?;
-        let mut outcome = self.collect(sent, &key).await;
+        let mut outcome = self.read_whole_body(sent, &key).await;
         if self.rotate_key(outcome.as_ref().err(), &mut key).await? {
-            outcome = self.collect(sent, &key).await;
+            outcome = self.read_whole_body(sent, &key).await;
         }
         outcome.map_err(|failure| self.redact(failure, sent, &key))
     }
@@ -172,8 +172,8 @@ impl HttpTransport {
             FailureKind::Key if key.headers.is_empty() => " (no key was sent: set the provider's `key_env`)",
             _ => "",
         };
-        let clean = |text: &str| extras.clean(&key.redactor.clean(text));
-        let mut failure = failure.map_detail(|detail| shorten(&clean(detail)) + hint);
+        let clean = |text: &str| extras.redact(&key.redactor.redact(text));
+        let mut failure = failure.map_detail(|detail| truncate_detail(&clean(detail)) + hint);
         if let Some(error) = &mut failure.error {
             error.1 = clean(&error.1);
         }
@@ -189,19 +189,23 @@ impl HttpTransport {
         let Some(failure) = failure else {
             return Ok(false);
         };
-        if !self.credentials.discard(key, failure).await {
+        if !self.credentials.discard_if_rejected(key, failure).await {
             return Ok(false);
         }
         let rejected = std::mem::replace(key, self.credentials.current(&*self.clock).await?);
         Ok(rejected.headers != key.headers)
     }
 
-    async fn collect(&self, request: ProviderHttpRequest<'_>, key: &Key) -> Result<Vec<u8>, AttemptFailure> {
+    async fn read_whole_body(
+        &self,
+        request: ProviderHttpRequest<'_>,
+        key: &Key,
+    ) -> Result<Vec<u8>, AttemptFailure> {
         let ignore = |_: &HeaderMap| {};
         let sending = self.send(request, key, ErrorTextPolicy::Withheld, &ignore);
         let mut response = with_timeout(self.first_byte, NO_FIRST_BYTE, sending).await?;
         let mut bytes = Vec::new();
-        while let Some(more) = with_timeout(self.idle, SILENCE, self.chunk(&mut response)).await? {
+        while let Some(more) = with_timeout(self.idle, SILENCE, self.next_chunk(&mut response)).await? {
             bytes.extend_from_slice(&more);
             check_length(bytes.len())?;
         }
@@ -219,7 +223,7 @@ impl HttpTransport {
         let opening = async {
             // The content type is ignored, because servers label events as plain text or HTML, and send errors as JSON.
             let mut response = self.send(request, key, ErrorTextPolicy::Shown, heard).await?;
-            let first = self.chunk(&mut response).await?;
+            let first = self.next_chunk(&mut response).await?;
             Ok((response, first))
         };
         let wait = if assembly.is_whole() {
@@ -258,16 +262,16 @@ impl HttpTransport {
             })?;
             let outcome = decoder.push(&bytes, &mut events);
             if feed_events(&mut events, assembly, &mut on_text)? == StreamProgress::Ended {
-                self.finish_connection(response).await;
+                self.drain_body(response).await;
                 return Ok(());
             }
-            outcome.map_err(undecodable)?;
-            next = with_timeout(self.idle, SILENCE, self.chunk(&mut response)).await?;
+            outcome.map_err(decode_failure)?;
+            next = with_timeout(self.idle, SILENCE, self.next_chunk(&mut response)).await?;
         }
         // The HTTP body has ended cleanly. The protocol decides whether the response is complete.
         let outcome = decoder.finish(&mut events);
         feed_events(&mut events, assembly, &mut on_text)?;
-        outcome.map_err(undecodable)
+        outcome.map_err(decode_failure)
     }
 
     async fn send(
@@ -302,7 +306,7 @@ impl HttpTransport {
         if !status.is_success() {
             let wait = retry_after(response.headers(), &self.clock);
             let elsewhere = redirect_host(response.headers());
-            let mut said = ProviderErrorBody::from_body(&self.error_text(response).await);
+            let mut said = ProviderErrorBody::from_body(&self.read_error_body(response).await);
             if let ErrorTextPolicy::Withheld = policy {
                 said = said.without_message();
             }
@@ -315,7 +319,7 @@ impl HttpTransport {
         Ok(response)
     }
 
-    async fn chunk(&self, response: &mut Response) -> Result<Option<Vec<u8>>, AttemptFailure> {
+    async fn next_chunk(&self, response: &mut Response) -> Result<Option<Vec<u8>>, AttemptFailure> {
         match response.chunk().await {
             Ok(bytes) => Ok(bytes.map(Into::into)),
             Err(error) => Err(connection_failure(&error, &self.route)),
@@ -323,7 +327,7 @@ impl HttpTransport {
     }
 
     /// Reads the start of an error body, up to the size limit or the idle timeout.
-    async fn error_text(&self, mut response: Response) -> String {
+    async fn read_error_body(&self, mut response: Response) -> String {
         let mut bytes: Vec<u8> = Vec::new();
         while bytes.len() < ERROR_BYTES_MAX {
             match tokio::time::timeout(self.idle, response.chunk()).await {
@@ -335,13 +339,13 @@ impl HttpTransport {
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
-    async fn finish_connection(&self, mut response: Response) {
+    async fn drain_body(&self, mut response: Response) {
         // The rest of the body cannot change the response, so errors are ignored.
         let _ = tokio::time::timeout(DRAIN_TIMEOUT, response.chunk()).await;
     }
 }
 
-fn undecodable(error: SseError) -> AttemptFailure {
+fn decode_failure(error: SseError) -> AttemptFailure {
     let failure = AttemptFailure::malformed(error.to_string());
     AttemptFailure {
         // A web page comes from a proxy or a wrong address, not from a model.
@@ -365,7 +369,7 @@ fn feed_events(
     on_text: &mut (dyn FnMut(&str) + Send),
 ) -> Result<StreamProgress, AttemptFailure> {
     for event in events.drain(..) {
-        if assembly.event(&event, on_text)? == StreamProgress::Ended {
+        if assembly.handle_event(&event, on_text)? == StreamProgress::Ended {
             return Ok(StreamProgress::Ended);
         }
     }
@@ -386,7 +390,9 @@ async fn with_timeout<T>(
 ) -> Result<T, AttemptFailure> {
     match tokio::time::timeout(limit, step).await {
         Ok(result) => result,
-        Err(_) => Err(AttemptFailure::transient(format!("{what} for {limit:?}; see {settings}")).accepted()),
+        Err(_) => {
+            Err(AttemptFailure::transient(format!("{what} for {limit:?}; see {settings}")).mark_accepted())
+        }
     }
 }
 

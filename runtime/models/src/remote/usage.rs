@@ -15,7 +15,7 @@ use crate::estimate;
 
 /// The factor by which a count may exceed the reserved upper bound and still be plausible. Providers add
 /// their own prompts, and reasoning may be counted beyond the output limit.
-const ABOVE_BOUND_MAX: u64 = 16;
+const PLAUSIBLE_FACTOR_MAX: u64 = 16;
 
 /// Tokens that are plausible regardless of the bound.
 const PLAUSIBLE_SLACK_TOKENS: u64 = 65_536;
@@ -67,7 +67,7 @@ impl ReportedUsage {
         let first = |names: &[&str]| {
             names
                 .iter()
-                .find_map(|name| count(usage, name).filter(|tokens| *tokens > 0))
+                .find_map(|name| read_count(usage, name).filter(|tokens| *tokens > 0))
         };
         let outputs = ["/completion_tokens", "/output_tokens"];
         // Some gateways follow Anthropic's convention, in which the prompt count excludes cached tokens.
@@ -93,7 +93,7 @@ impl ReportedUsage {
                 "/input_tokens_details/cache_write_tokens",
                 "/cache_creation_input_tokens",
             ]),
-            tokens_out: outputs.iter().filter_map(|name| count(usage, name)).max(),
+            tokens_out: outputs.iter().filter_map(|name| read_count(usage, name)).max(),
             cache_written_long: None,
             reasoning: first(&[
                 "/completion_tokens_details/reasoning_tokens",
@@ -104,7 +104,7 @@ impl ReportedUsage {
     }
 
     /// Drops the counts that are not final in an interrupted response.
-    pub(crate) fn unfinished(self) -> Self {
+    pub(crate) fn without_provisional_counts(self) -> Self {
         Self {
             tokens_out: None,
             total: None,
@@ -114,7 +114,7 @@ impl ReportedUsage {
 
     /// Returns the usage to charge and the source of its counts. `is_silent` means that the response has no
     /// text, reasoning or calls, in which case zero output tokens is plausible.
-    pub(crate) fn settle(self, request: &ModelRequest, is_silent: bool) -> (Usage, TokenCountSource) {
+    pub(crate) fn billable_usage(self, request: &ModelRequest, is_silent: bool) -> (Usage, TokenCountSource) {
         let bound_in = estimate::prompt_tokens_max(request);
         let bound_out = u64::from(request.answer_tokens_max);
         let hidden = if request.raw.as_deref().is_some_and(survey::has_hidden_input) {
@@ -159,7 +159,7 @@ impl ReportedUsage {
 
     /// Returns a reply that contains only the usage and cost of an attempt.
     pub(crate) fn bill(self, request: &ModelRequest, is_silent: bool, price: Option<Price>) -> ModelReply {
-        let (mut usage, counted) = self.settle(request, is_silent);
+        let (mut usage, counted) = self.billable_usage(request, is_silent);
         let bound = |tokens: u64, bound: u64| {
             if counted.is_whole() || tokens != bound {
                 0
@@ -186,7 +186,9 @@ impl ReportedUsage {
         if raw.is_some_and(survey::writes_long_cache) {
             rates.cache_write = rates.cache_write.saturating_mul(2);
         }
-        let uncounted = raw.filter(|_| bound_in > 0).map_or(0, survey::extra_prompt_costs);
+        let uncounted = raw
+            .filter(|_| bound_in > 0)
+            .map_or(0, survey::extra_prompt_charges);
         let extra = long
             .cost(written_long, 0)
             .saturating_add(rates.cost(bound_in * uncounted, 0));
@@ -217,11 +219,11 @@ impl ReportedUsage {
 }
 
 /// Reads the count at `pointer` from a number or a string. Returns `None` if it is missing, negative or not numeric.
-pub(crate) fn count(object: &Value, pointer: &str) -> Option<u64> {
-    number(object.pointer(pointer)?)
+pub(crate) fn read_count(object: &Value, pointer: &str) -> Option<u64> {
+    parse_count(object.pointer(pointer)?)
 }
 
-fn number(value: &Value) -> Option<u64> {
+fn parse_count(value: &Value) -> Option<u64> {
     match value {
         Value::Number(number) => number.as_u64().or_else(|| round_up(number.as_f64()?)),
         Value::String(text) => {
@@ -247,7 +249,7 @@ const fn is_plausible(tokens: u64, bound: u64) -> bool {
     tokens > 0
         && tokens
             <= bound
-                .saturating_mul(ABOVE_BOUND_MAX)
+                .saturating_mul(PLAUSIBLE_FACTOR_MAX)
                 .saturating_add(PLAUSIBLE_SLACK_TOKENS)
 }
 

@@ -14,7 +14,7 @@ const PUBLISHER: &str = "/publishers/anthropic/";
 const VERSION: &str = "vertex-2023-10-16";
 
 /// The characters that are escaped in a model name, so that it cannot select another resource.
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+const ESCAPED_CHARS: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
     .remove(b'_')
@@ -34,7 +34,7 @@ pub(super) fn adapt(request: &mut PreparedRequest, model: &str, text: String) ->
         "count-tokens".to_owned()
     } else {
         body.remove("model");
-        utf8_percent_encode(model, ESCAPED).to_string()
+        utf8_percent_encode(model, ESCAPED_CHARS).to_string()
     };
     let method = if body.read::<bool>("stream") {
         "streamRawPredict"

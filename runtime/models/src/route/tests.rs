@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::sync::Arc;
 
-use super::{CA_FILE_BYTES_MAX, ResolvedRoute, certificates};
+use super::{CA_FILE_BYTES_MAX, ResolvedRoute, read_certificates};
 use crate::config::{ConfigError, KeyResolver, ProviderConfig, ProviderKind};
 
 fn variables(pairs: &[(&str, &str)]) -> KeyResolver {
@@ -162,7 +162,7 @@ fn an_oversized_ca_file_is_rejected() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     for (bytes, is_too_long) in [(CA_FILE_BYTES_MAX, false), (CA_FILE_BYTES_MAX + 1, true)] {
         file.as_file().set_len(bytes).expect("it gets this long");
-        let refused = certificates("p", file.path()).expect_err("no certificates");
+        let refused = read_certificates("p", file.path()).expect_err("no certificates");
         let refused = refused.to_string();
         assert_eq!(refused.contains("it is larger than"), is_too_long, "{refused}");
     }

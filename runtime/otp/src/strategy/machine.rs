@@ -119,7 +119,7 @@ impl<P: Clone> SupervisorMachine<P> {
     }
 
     /// Whether the machine has produced its last action.
-    pub fn is_ended(&self) -> bool {
+    pub fn has_ended(&self) -> bool {
         matches!(self.phase, SupervisorPhase::Ended)
     }
 
@@ -158,7 +158,7 @@ impl<P: Clone> SupervisorMachine<P> {
     }
 
     /// Checks the internal invariants, and describes the first violation.
-    pub fn check(&self) -> Result<(), &'static str> {
+    pub fn check_invariants(&self) -> Result<(), &'static str> {
         let starting = |child: &&Child<P>| matches!(child.state, ChildState::Starting { .. });
         if self.children.values().filter(starting).count() != self.starting {
             return Err("the count of starting children is wrong");
@@ -171,7 +171,7 @@ impl<P: Clone> SupervisorMachine<P> {
             .children
             .values()
             .any(|child| child.state.incarnation().is_some());
-        if self.is_ended() && (live || !self.timers.is_empty()) {
+        if self.has_ended() && (live || !self.timers.is_empty()) {
             return Err("it has ended before its children");
         }
         let waiting = |child: &Child<P>| {
@@ -205,7 +205,7 @@ impl<P: Clone> SupervisorMachine<P> {
             return;
         };
         match &self.child(slot).state {
-            ChildState::Backoff { .. } => self.launch(slot, StartReason::Retry),
+            ChildState::Backoff { .. } => self.start_or_queue(slot, StartReason::Retry),
             ChildState::Stopping(_) => self.on_stop_timer(slot),
             ChildState::Down(_)
             | ChildState::Queued(_)
@@ -280,7 +280,7 @@ impl<P: Clone> SupervisorMachine<P> {
     }
 
     /// Returns the children that restart together with this one, including itself, in start order.
-    pub(super) fn group_of(&self, slot: ChildSlot) -> Vec<ChildSlot> {
+    pub(super) fn restart_group_slots(&self, slot: ChildSlot) -> Vec<ChildSlot> {
         match self.spec.strategy {
             Strategy::OneForOne => vec![slot],
             Strategy::OneForAll => self.children.keys().copied().collect(),
@@ -387,7 +387,7 @@ impl<P: Clone> SupervisorMachine<P> {
     /// matters.
     fn start_by_command(&mut self, slot: ChildSlot, origin: StartReason) {
         match self.spec.strategy {
-            Strategy::OneForOne => self.launch(slot, origin),
+            Strategy::OneForOne => self.start_or_queue(slot, origin),
             Strategy::OneForAll | Strategy::RestForOne => {
                 self.start_sequence(Sequence::new(
                     SequenceGoal::Single(origin),

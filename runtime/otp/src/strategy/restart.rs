@@ -15,7 +15,7 @@ use crate::child_spec::{AutoShutdown, ChildSpec, Restart, StopOrder, Strategy};
 
 impl<P: Clone> SupervisorMachine<P> {
     /// Starts a child now, or as soon as fewer siblings are starting.
-    pub(super) fn launch(&mut self, slot: ChildSlot, origin: StartReason) {
+    pub(super) fn start_or_queue(&mut self, slot: ChildSlot, origin: StartReason) {
         if self.starting < self.spec.starts_max.max(1) {
             self.start(slot, origin);
         } else {
@@ -109,7 +109,7 @@ impl<P: Clone> SupervisorMachine<P> {
     /// Restarts a child and its group, or escalates if that would exceed the restart intensity.
     pub(super) fn restart(&mut self, slot: ChildSlot, cause: RestartCause) {
         let ChildSpec { id, kind, .. } = self.child(slot).spec.clone();
-        if !self.restarts.admit(self.cx.now, self.spec.intensity) {
+        if !self.restarts.try_record(self.cx.now, self.spec.intensity) {
             let supervisor = self.spec.name.clone();
             let intensity = self.spec.intensity;
             return self.shut_down(SupervisorOutcome::Escalated(Escalation {
@@ -131,7 +131,7 @@ impl<P: Clone> SupervisorMachine<P> {
                 delay,
             }));
         match self.spec.strategy {
-            Strategy::OneForOne if delay.is_zero() => self.launch(slot, StartReason::Retry),
+            Strategy::OneForOne if delay.is_zero() => self.start_or_queue(slot, StartReason::Retry),
             Strategy::OneForOne => {
                 let timer = self.arm_timer(delay);
                 self.timers.insert(timer, slot);
@@ -145,7 +145,7 @@ impl<P: Clone> SupervisorMachine<P> {
         if matches!(self.phase, SupervisorPhase::Ending(_)) {
             self.mark_down(slot, DownReason::Ended);
             self.advance();
-        } else if self.is_to_be_stopped(slot) {
+        } else if self.is_awaiting_stop(slot) {
             // Its group is already restarting, so it needs no stop and the exit does not count as another failure.
             if self.child(slot).spec.restart == Restart::Temporary {
                 self.emit_child_ended(slot, exit);
@@ -233,7 +233,7 @@ impl<P: Clone> SupervisorMachine<P> {
         self.retry = None;
         let mut sequence = Sequence::new(SequenceGoal::GroupRestart, VecDeque::new());
         sequence.delay = delay;
-        for member in self.group_of(slot) {
+        for member in self.restart_group_slots(slot) {
             if self.is_live(member) {
                 sequence.stops.push(member);
             }
@@ -262,7 +262,7 @@ impl<P: Clone> SupervisorMachine<P> {
     }
 
     /// Whether the current sequence has yet to stop this child.
-    pub(super) fn is_to_be_stopped(&self, slot: ChildSlot) -> bool {
+    pub(super) fn is_awaiting_stop(&self, slot: ChildSlot) -> bool {
         matches!(&self.phase, SupervisorPhase::Sequence(sequence) if sequence.stops.contains(&slot))
     }
 
@@ -351,7 +351,7 @@ impl<P: Clone> SupervisorMachine<P> {
     }
 
     fn advance_sequence(&mut self) {
-        if !self.stop_youngest() {
+        if !self.stop_next() {
             return;
         }
         let SupervisorPhase::Sequence(sequence) = &mut self.phase else {
@@ -369,10 +369,10 @@ impl<P: Clone> SupervisorMachine<P> {
             self.handle_deferred();
             return;
         }
-        self.start_oldest();
+        self.start_next();
     }
 
-    fn start_oldest(&mut self) {
+    fn start_next(&mut self) {
         while let SupervisorPhase::Sequence(sequence) = &mut self.phase {
             let Some(&slot) = sequence.starts.front() else {
                 return self.finish_sequence();
@@ -407,7 +407,7 @@ impl<P: Clone> SupervisorMachine<P> {
     }
 
     /// Stops the last child in the stop list that is still alive. Returns `true` if none is left.
-    fn stop_youngest(&mut self) -> bool {
+    fn stop_next(&mut self) -> bool {
         loop {
             let (SupervisorPhase::Sequence(Sequence { stops, .. })
             | SupervisorPhase::Ending(PendingShutdown { stops, .. })) = &mut self.phase
@@ -433,7 +433,7 @@ impl<P: Clone> SupervisorMachine<P> {
                 self.request_stop(slot);
             }
         }
-        if !self.stop_youngest() {
+        if !self.stop_next() {
             return;
         }
         if let SupervisorPhase::Ending(ending) = std::mem::replace(&mut self.phase, SupervisorPhase::Ended) {
@@ -445,7 +445,7 @@ impl<P: Clone> SupervisorMachine<P> {
 
     fn retry_group(&mut self, slot: ChildSlot, error: String) {
         let waits = |member: &ChildSlot| self.down_reason(*member) == Some(DownReason::AwaitingStart);
-        if let Some(first) = self.group_of(slot).into_iter().find(waits) {
+        if let Some(first) = self.restart_group_slots(slot).into_iter().find(waits) {
             // The child that failed may have been terminated meanwhile, but the later children must still be
             // started.
             let culprit = if self.children.contains_key(&slot) {

@@ -14,7 +14,7 @@ pub(super) struct RestartWindow {
 impl RestartWindow {
     /// Records a restart and returns `true`, unless it would exceed the limit. As in OTP, the window includes both
     /// ends.
-    pub(super) fn admit(&mut self, now: Duration, intensity: Intensity) -> bool {
+    pub(super) fn try_record(&mut self, now: Duration, intensity: Intensity) -> bool {
         while self
             .times
             .front()

@@ -25,8 +25,8 @@ async fn started(panics: u32) -> (TaskSupervisor, [Lives; 2]) {
         }
     };
     let tasks = TaskSupervisorBuilder::new("test", Arc::new(SystemClock::new()))
-        .with("sound", Arc::clone(&lives[0]), live(0))
-        .with("broken", Arc::clone(&lives[1]), live(panics));
+        .task("sound", Arc::clone(&lives[0]), live(0))
+        .task("broken", Arc::clone(&lives[1]), live(panics));
     let supervisor = tasks.start().await.expect("they start");
     sleep(Duration::from_secs(1)).await;
     (supervisor, lives)
@@ -46,7 +46,7 @@ async fn panicking_task_restarts_without_its_sibling() {
 async fn supervisor_gives_up_after_repeated_panics() {
     let (supervisor, lives) = started(u32::MAX).await;
     assert_eq!((counts(&lives), supervisor.has_ended()), ([1, 4], true));
-    supervisor.ended().await;
+    supervisor.wait_until_ended().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -60,10 +60,10 @@ async fn tasks_end_with_their_owner() {
 #[tokio::test(start_paused = true)]
 async fn supervisor_ends_when_its_last_task_returns() {
     let tasks = TaskSupervisorBuilder::new("test", Arc::new(SystemClock::new()))
-        .with("quick", Duration::ZERO, sleep)
-        .with("slow", Duration::from_secs(10), sleep);
+        .task("quick", Duration::ZERO, sleep)
+        .task("slow", Duration::from_secs(10), sleep);
     let supervisor = tasks.start().await.expect("they start");
-    let within = |seconds| timeout(Duration::from_secs(seconds), supervisor.ended());
+    let within = |seconds| timeout(Duration::from_secs(seconds), supervisor.wait_until_ended());
     assert!(within(9).await.is_err());
     assert!(within(2).await.is_ok());
 }

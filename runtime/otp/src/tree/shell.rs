@@ -23,7 +23,7 @@ use crate::strategy::{
 
 /// Maximum number of exits of unknown actors that are buffered while a start is in progress. One of them may be the
 /// starting child.
-const STRAYS_MAX: usize = 256;
+const STRAY_EXITS_MAX: usize = 256;
 
 /// One incarnation of a child, from its start until its task has finished.
 struct ChildRun {
@@ -107,7 +107,7 @@ impl SupervisorShell {
     /// stopped again.
     pub(super) async fn init(&mut self) -> Option<SupervisorOutcome> {
         self.feed(SupervisorInput::Init);
-        while self.machine.is_starting() || (self.machine.is_ending() && !self.machine.is_ended()) {
+        while self.machine.is_starting() || (self.machine.is_ending() && !self.machine.has_ended()) {
             match self.inbox.pop() {
                 Some(gone @ LinkedTaskEvent::Exited { .. }) if self.machine.is_starting() => {
                     self.init_exits.push(gone);
@@ -132,7 +132,7 @@ impl SupervisorShell {
         self.feed(SupervisorInput::Stop {
             reason: "the supervisor was stopped".to_owned(),
         });
-        while !self.machine.is_ended() {
+        while !self.machine.has_ended() {
             match self.inbox.pop() {
                 Some(arrival) => drop(self.on_task_event(arrival)),
                 None => self.inbox.notified().await,
@@ -444,7 +444,7 @@ fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
 
 /// Buffers the exit of an unknown actor, unless the buffer is full.
 fn buffer_stray_exit(strays: &mut HashMap<ActorId, Exit>, actor: ActorId, exit: Exit) {
-    if strays.len() < STRAYS_MAX {
+    if strays.len() < STRAY_EXITS_MAX {
         strays.insert(actor, exit);
     }
 }

@@ -13,8 +13,8 @@ use anthill_store::control::audit_log::{
 use tokio_postgres::Row;
 use tracing::warn;
 
-use super::{ControlWriteOutcome, LogChange, PgControl, RowChange, text};
-use crate::columns::{bigint, column};
+use super::{ControlWriteOutcome, LogChange, PgControl, RowChange, read_text};
+use crate::columns::{array_param, bigint};
 
 /// Number of entries that are read, removed or imported at once.
 pub(super) const PAGE_ROWS: u32 = 1000;
@@ -31,7 +31,7 @@ pub(super) struct AuditLogSnapshot {
 }
 
 impl AuditLogSnapshot {
-    fn change(&self) -> LogChange {
+    fn to_log_change(&self) -> LogChange {
         LogChange {
             revision: Some(self.revision),
             chains: self.ends.changes(),
@@ -87,7 +87,7 @@ impl PgControl {
             log.ends.append(&mut entry, log.highest);
             let change = LogChange {
                 added: vec![entry.clone()],
-                ..log.change()
+                ..log.to_log_change()
             };
             match self.write(row, &change).await? {
                 ControlWriteOutcome::Stale => {}
@@ -96,7 +96,7 @@ impl PgControl {
         };
         if outcome == ControlWriteOutcome::Written
             && entry.number % CAP_CHECK_INTERVAL == 0
-            && let Err(error) = self.cap(entry.chain(), ENTRIES_MAX).await
+            && let Err(error) = self.cap_chain(entry.chain(), ENTRIES_MAX).await
         {
             warn!(%error, "cannot remove the oldest audit entries of a tenant");
         }
@@ -104,7 +104,7 @@ impl PgControl {
     }
 
     /// Returns the newest entries of a tenant, or of all, with numbers below `before`.
-    pub(super) async fn newest(
+    pub(super) async fn newest_entries(
         &self,
         tenant: Option<TenantId>,
         before: i64,
@@ -116,7 +116,10 @@ impl PgControl {
         );
         let tenant = tenant.as_ref().map(TenantId::as_str);
         let rows = self.db.query(&sql, &[&tenant, &before, &rows_max]).await?;
-        Ok(rows.iter().map(|row| stored_entry(row).into_listed()).collect())
+        Ok(rows
+            .iter()
+            .map(|row| stored_entry(row).into_listing_entry())
+            .collect())
     }
 
     /// Verifies the entries that exist at the start of the call. It holds no database snapshot, so it restarts if
@@ -127,21 +130,21 @@ impl PgControl {
             let mut walk = log.ends.start_verification();
             let mut after = i64::MIN;
             loop {
-                let page = self.oldest(None, after, log.highest).await?;
+                let page = self.oldest_entries(None, after, log.highest).await?;
                 let Some(last) = page.last() else { break };
                 after = last.number;
                 for entry in &page {
                     walk.visit(entry);
                 }
             }
-            if self.snapshot(None).await?.ends.is_start_of(&walk) {
+            if self.snapshot(None).await?.ends.has_same_anchors(&walk) {
                 return Ok(log.ends.report(walk));
             }
         }
     }
 
     /// Removes all but the newest `entries_max` entries of a chain.
-    pub(super) async fn cap(&self, chain: &str, entries_max: u32) -> Result<(), StoreError> {
+    pub(super) async fn cap_chain(&self, chain: &str, entries_max: u32) -> Result<(), StoreError> {
         let sql = "SELECT number FROM anthill.audit WHERE tenant = $1 OR ($1 = '' AND tenant IS NULL)
                    ORDER BY number DESC LIMIT 1 OFFSET $2";
         match self.db.query(sql, &[&chain, &bigint(entries_max)]).await?.first() {
@@ -166,7 +169,7 @@ impl PgControl {
             let occupied = self.db.query(sql, &[]).await?;
             log.ends
                 .expire(before, &occupied.iter().map(|row| row.get(0)).collect());
-            let change = log.change();
+            let change = log.to_log_change();
             if change.chains.is_empty() || self.write(None, &change).await? == ControlWriteOutcome::Written {
                 return Ok(());
             }
@@ -178,7 +181,7 @@ impl PgControl {
         loop {
             let _alone = self.audit_lock.lock().await;
             let mut log = self.snapshot(None).await?;
-            let page = self.oldest(chain, i64::MIN, last).await?;
+            let page = self.oldest_entries(chain, i64::MIN, last).await?;
             if page.is_empty() {
                 return Ok(());
             }
@@ -186,17 +189,17 @@ impl PgControl {
             for entry in &page {
                 walk.visit(entry);
             }
-            log.ends.remove(walk);
+            log.ends.advance_anchors(walk);
             let change = LogChange {
-                removed: column(&page, |entry| entry.number),
-                ..log.change()
+                removed: array_param(&page, |entry| entry.number),
+                ..log.to_log_change()
             };
             self.write(None, &change).await?;
         }
     }
 
     /// Returns a page of the entries of one chain, or of all, with numbers above `after` and up to `last`.
-    async fn oldest(
+    async fn oldest_entries(
         &self,
         chain: Option<&str>,
         after: i64,
@@ -216,7 +219,7 @@ fn stored_entry(row: &Row) -> StoredAuditEntry {
         number: row.get(0),
         at: row.get(1),
         tenant: row.get(2),
-        texts: [3, 4, 5, 6].map(|column| text(row, column)),
+        texts: [3, 4, 5, 6].map(|column| read_text(row, column)),
         hash: row.get(7),
         link: row.get(8),
     }

@@ -7,7 +7,7 @@ use anthill_store::control::row_hash;
 
 use super::audit_log::PAGE_ROWS;
 use super::{LogChange, PgControl};
-use crate::columns::column;
+use crate::columns::array_param;
 
 /// The control spaces that are not imported, because they describe one daemon's process or exist only in a
 /// cluster.
@@ -55,7 +55,7 @@ impl PgControl {
         }
         let report = self.verify().await?;
         if report != source.verify_trail().await? {
-            return Err(differs("the audit log"));
+            return Err(mismatch_error("the audit log"));
         }
         Ok(count + report.entries)
     }
@@ -70,15 +70,15 @@ impl PgControl {
             let Some(last) = rows.last() else { return Ok(count) };
             let sql =
                 "INSERT INTO anthill.control SELECT $1, * FROM unnest($2, $3, $4, $5) ON CONFLICT DO NOTHING";
-            let names = column(&rows, |row| row.name.as_bytes());
-            let versions = column(&rows, |row| row.version.cast_signed());
-            let values = column(&rows, |row| &row.value[..]);
-            let hashes = column(&rows, |row| row_hash(space, row).to_vec());
+            let names = array_param(&rows, |row| row.name.as_bytes());
+            let versions = array_param(&rows, |row| row.version.cast_signed());
+            let values = array_param(&rows, |row| &row.value[..]);
+            let hashes = array_param(&rows, |row| row_hash(space, row).to_vec());
             self.db
                 .execute(sql, &[&space.as_str(), &names, &versions, &values, &hashes])
                 .await?;
             if self.list(space, after.clone(), PAGE_ROWS as usize).await? != rows {
-                return Err(differs(space.as_str()));
+                return Err(mismatch_error(space.as_str()));
             }
             count += rows.len() as u64;
             after.clone_from(&last.name);
@@ -86,7 +86,7 @@ impl PgControl {
     }
 }
 
-fn differs(what: &str) -> StoreError {
+fn mismatch_error(what: &str) -> StoreError {
     let detail = format!(
         "the copy of {what} differs from the data directory; stop every process that uses either, and retry"
     );

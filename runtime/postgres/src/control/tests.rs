@@ -99,7 +99,7 @@ async fn retention_keeps_tampering_reported(server: &Postgres, control: &PgContr
     for at in 1..=6 {
         assert_eq!(control.record(entry(at), None).await, Ok(true));
     }
-    control.cap("", 1).await.expect("a write");
+    control.cap_chain("", 1).await.expect("a write");
     let report = control.verify().await.expect("a read");
     assert_eq!((report.entries, report.flaws), (4, Vec::new()));
     let sql =

@@ -55,7 +55,7 @@ async fn what_waits_for_an_expiry_is_refused(database: &Database) {
     let next_epoch = async |holder: NodeId| {
         let sql = "SELECT granted FROM anthill.next_epoch($1, $2)";
         let rows = database
-            .query(sql, &[&JOB.as_bytes().as_slice(), &bytes(holder)])
+            .query(sql, &[&JOB.as_bytes().as_slice(), &node_id_param(holder)])
             .await;
         rows.expect("a row")[0].get::<_, Option<i64>>(0)
     };
@@ -63,7 +63,9 @@ async fn what_waits_for_an_expiry_is_refused(database: &Database) {
 
     let mut expiry = database.connection().await.expect("a connection");
     expiry.begin().await.expect("it begins");
-    let departing = expiry.query("SELECT anthill.depart($1, 0)", &[&bytes(ONE)]).await;
+    let departing = expiry
+        .query("SELECT anthill.depart($1, 0)", &[&node_id_param(ONE)])
+        .await;
     departing.expect("it departs");
     let commit_once_all_wait = async {
         let sql = "SELECT FROM pg_locks WHERE NOT granted";
@@ -159,7 +161,7 @@ async fn a_rejected_submission_leaves_no_row(database: &Database) {
 async fn a_renewal_gives_up_behind_a_stuck_commit(database: &Database) {
     let mut stuck = database.connection().await.expect("a connection");
     stuck
-        .script("BEGIN; SELECT FROM anthill.nodes FOR UPDATE")
+        .execute_script("BEGIN; SELECT FROM anthill.nodes FOR UPDATE")
         .await
         .expect("it locks");
     let node_id = OTHER;

@@ -74,7 +74,7 @@ async fn outage_fails_prompt_handles_but_not_patient_ones() {
     let mut abandoned = prompt.connection().await.expect("it connects");
     abandoned.begin().await.expect("it starts");
     abandoned
-        .script("CREATE TABLE t ()")
+        .execute_script("CREATE TABLE t ()")
         .await
         .expect("it is created");
     drop(abandoned);

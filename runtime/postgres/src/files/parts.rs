@@ -26,7 +26,7 @@ pub(super) async fn write(
 ) -> Result<(), StoreError> {
     for number in 0..i32::MAX {
         let (body, length);
-        (content, body, length) = on_disk(move || {
+        (content, body, length) = run_blocking(move || {
             let mut part = Vec::new();
             (&mut content).take(PART_BYTES as u64).read_to_end(&mut part)?;
             Ok((
@@ -52,7 +52,7 @@ pub(super) async fn read(database: &Database, id: &[u8], mut file: File) -> Resu
         let sql = "SELECT body FROM anthill.file_parts WHERE (file, number) = ($1, $2)";
         let rows = database.query(sql, &[&id, &number]).await?;
         let length;
-        (file, length) = on_disk(move || {
+        (file, length) = run_blocking(move || {
             let body = rows.first().map(|row| row.get::<_, &[u8]>(0));
             let part = body.and_then(|body| zstd::bulk::decompress(body, PART_BYTES).ok());
             let length = part.map(|part| file.write_all(&part).map(|()| part.len()));
@@ -68,7 +68,7 @@ pub(super) async fn read(database: &Database, id: &[u8], mut file: File) -> Resu
 }
 
 /// Reads a whole file from its start. Blocks on the disk.
-pub(super) fn blob(mut file: File) -> Result<Blob, StoreError> {
+pub(super) fn read_blob(mut file: File) -> Result<Blob, StoreError> {
     let mut bytes = Vec::new();
     let read = file.rewind().and_then(|()| file.read_to_end(&mut bytes));
     read.map_err(|error| disk_failure(&error))?;
@@ -82,7 +82,7 @@ pub(super) async fn purge(database: &Database) -> Result<(), StoreError> {
     database.execute(sql, &[]).await.map(drop)
 }
 
-async fn on_disk<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, StoreError> {
     let worked = tokio::task::spawn_blocking(work).await;

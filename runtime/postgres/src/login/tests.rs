@@ -15,7 +15,7 @@ fn password_comes_from_the_first_matching_line() {
         ("me@two/db", None),
     ] {
         let parsed = DatabaseUrl::parse(&format!("postgres://{url}")).expect("it parses");
-        assert_eq!(password_in(lines, &parsed).as_deref(), expected, "{url}");
+        assert_eq!(find_password(lines, &parsed).as_deref(), expected, "{url}");
     }
 }
 

@@ -13,7 +13,7 @@ use anthill_store::journal::{ChainCorruption, JournalHead, WalkError};
 
 use super::{blobs, frames};
 use crate::Database;
-use crate::columns::{self, key};
+use crate::columns::{self, job_id_param};
 
 /// Maximum number of verified blobs that are remembered, so that shared ones are read once.
 const VERIFIED_MAX: usize = 1_000_000;
@@ -26,7 +26,7 @@ pub(super) async fn verify(db: &Database, job_id: Option<JobId>) -> Result<Audit
         report: AuditReport::default(),
     };
     let sql = "SELECT job_id FROM anthill.journals WHERE $1 IS NULL OR job_id = $1 ORDER BY job_id";
-    let rows = db.query(sql, &[&job_id.as_ref().map(key)]).await?;
+    let rows = db.query(sql, &[&job_id.as_ref().map(job_id_param)]).await?;
     if let Some(job_id) = job_id.filter(|_| rows.is_empty()) {
         return Err(StoreError::NoJob { job_id });
     }
@@ -68,14 +68,14 @@ impl Audit<'_> {
     /// written after a takeover during the walk are still accepted.
     async fn projected_head(&self, job_id: JobId) -> Result<Option<JournalHead>, StoreError> {
         let sql = "SELECT $2, seq, head FROM anthill.journals WHERE job_id = $1";
-        let rows = self.db.query(sql, &[&key(&job_id), &i64::MAX]).await?;
-        rows.first().map(columns::head).transpose()
+        let rows = self.db.query(sql, &[&job_id_param(&job_id), &i64::MAX]).await?;
+        rows.first().map(columns::read_head).transpose()
     }
 
     /// Checks a journal and its snapshot, and tracks the number of the current frame in `at`.
     async fn walk(&mut self, job_id: JobId, witness: &JournalHead, at: &mut u64) -> Result<(), WalkError> {
         loop {
-            let rows = frames::rows(self.db, job_id, *at + 1, frames::PAGE).await;
+            let rows = frames::fetch_rows(self.db, job_id, *at + 1, frames::PAGE_FRAMES).await;
             let mut page = Vec::new();
             let decoded = frames::decode(
                 job_id,
@@ -89,7 +89,7 @@ impl Audit<'_> {
                 self.verify_frame(frame).await.map_err(WalkError::Store)?;
             }
             decoded.inspect_err(|_| *at += 1)?;
-            if page.len() < frames::PAGE {
+            if page.len() < frames::PAGE_FRAMES {
                 break;
             }
         }

@@ -46,7 +46,7 @@ impl Backlog {
     }
 
     /// Re-adds jobs whose projection has failed.
-    pub(super) fn add_again(&self, jobs: &[JobId]) {
+    pub(super) fn requeue(&self, jobs: &[JobId]) {
         let mut pending = self.lock();
         for job_id in jobs {
             pending.frames.entry(*job_id).or_default();

@@ -16,7 +16,7 @@ use anthill_store::journal::{FrameHeader, JournalHead, frame_hash};
 
 use super::blobs::PackedBlob;
 use crate::Database;
-use crate::columns::{bigint, job_ids, key, single_row};
+use crate::columns::{bigint, job_id_param, job_ids, single_row};
 
 /// Approximate size of a row and its index entries, without its body.
 const ROW_BYTES: usize = 100;
@@ -41,7 +41,7 @@ impl PreparedFrame {
 
     /// Returns the bytes that count toward the job's size. The blobs of a first frame are the bundle's files,
     /// which many jobs share, so they count only if the frame also includes a workspace.
-    fn size(&self) -> usize {
+    fn job_size_bytes(&self) -> usize {
         match self.header.seq {
             1 if !self.events.iter().any(JobEvent::brings_workspace) => ROW_BYTES + self.body.len(),
             _ => self.bytes(),
@@ -80,7 +80,7 @@ type PackedLink<'a> = (&'a PackedBlob, Option<Digest>);
 
 /// The parameters of `anthill.append` that describe frames.
 #[derive(Default)]
-struct Columns<'a> {
+struct AppendColumns<'a> {
     ids: Vec<&'a [u8]>,
     numbers: [Vec<i64>; 4],
     hashes: Vec<&'a [u8]>,
@@ -93,7 +93,7 @@ struct Columns<'a> {
     memos: (Vec<&'a [u8]>, Vec<i64>, Vec<String>),
 }
 
-impl<'a> Columns<'a> {
+impl<'a> AppendColumns<'a> {
     fn push(&mut self, frame: &'a PreparedFrame, hash: &'a Digest) {
         let FrameHeader {
             job_id,
@@ -101,8 +101,8 @@ impl<'a> Columns<'a> {
             epoch,
             at,
         } = &frame.header;
-        let id = key(job_id);
-        let numbers = [*seq, *epoch, at.0, frame.size() as u64];
+        let id = job_id_param(job_id);
+        let numbers = [*seq, *epoch, at.0, frame.job_size_bytes() as u64];
         self.ids.push(id);
         for (column, number) in self.numbers.iter_mut().zip(numbers) {
             column.push(bigint(number));
@@ -164,7 +164,7 @@ pub(super) async fn is_stored(db: &Database, job_id: JobId, head: JournalHead) -
         .query(
             sql,
             &[
-                &key(&job_id),
+                &job_id_param(&job_id),
                 &bigint(head.last_seq),
                 &head.head.as_bytes().as_slice(),
             ],
@@ -178,11 +178,11 @@ async fn send(
     author: i64,
     runs: &BTreeMap<JobId, FrameRun>,
 ) -> Result<Vec<JobId>, StoreError> {
-    let ids: Vec<_> = runs.keys().map(key).collect();
+    let ids: Vec<_> = runs.keys().map(job_id_param).collect();
     let mut fences = Vec::new();
     let mut afters = Vec::new();
     let mut prevs = Vec::new();
-    let mut columns = Columns::default();
+    let mut columns = AppendColumns::default();
     for FrameRun { before, frames, .. } in runs.values() {
         fences.push(bigint(before.epoch));
         afters.push(bigint(before.last_seq));

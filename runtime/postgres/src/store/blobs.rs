@@ -9,7 +9,7 @@ use anthill_contracts::ports::store::{ReclaimedStorage, StoreError};
 use anthill_store::blob_codec::{BlobEncoding, check_length, compress, decode_blob};
 
 use crate::Database;
-use crate::columns::{bigint, key, number, single_row};
+use crate::columns::{bigint, job_id_param, read_u64, single_row};
 
 /// Bytes above which compression and hashing run on the blocking pool.
 const INLINE_BYTES_MAX: usize = 32 * 1024;
@@ -25,7 +25,7 @@ impl PackedBlob {
     pub(super) async fn new(blob: Blob) -> Result<Self, StoreError> {
         let bytes = blob.bytes().len();
         check_length(bytes)?;
-        compute(bytes, move || {
+        run_cpu_work(bytes, move || {
             let compressed = compress(blob.bytes()).map(Arc::from);
             Ok(Self { blob, compressed })
         })
@@ -42,14 +42,14 @@ pub(super) async fn read(db: &Database, digest: Digest) -> Result<Blob, StoreErr
     let sql = "SELECT bytes, body FROM anthill.blobs WHERE digest = $1";
     let rows = db.query(sql, &[&digest.as_bytes().as_slice()]).await?;
     let row = rows.first().ok_or(StoreError::NoBlob { digest })?;
-    let bytes = usize::try_from(number(row, 0)).unwrap_or(usize::MAX);
+    let bytes = usize::try_from(read_u64(row, 0)).unwrap_or(usize::MAX);
     let body: Vec<u8> = row.get(1);
     let packing = if body.len() < bytes {
         BlobEncoding::Zstd
     } else {
         BlobEncoding::Plain
     };
-    compute(bytes, move || decode_blob(digest, body, packing, bytes)).await
+    run_cpu_work(bytes, move || decode_blob(digest, body, packing, bytes)).await
 }
 
 /// Deletes the blobs of removed jobs that no other job references. The spending of removed jobs since `month`
@@ -68,11 +68,11 @@ pub(super) async fn sweep(db: &Database, month: Timestamp) -> Result<ReclaimedSt
     let mut freed = ReclaimedStorage::default();
     loop {
         let rows = db.query("SELECT * FROM anthill.sweep()", &[]).await?;
-        if number(single_row(&rows), 0) == 0 {
+        if read_u64(single_row(&rows), 0) == 0 {
             return Ok(freed);
         }
-        freed.bodies += number(single_row(&rows), 1);
-        freed.bytes += number(single_row(&rows), 2);
+        freed.bodies += read_u64(single_row(&rows), 1);
+        freed.bytes += read_u64(single_row(&rows), 2);
     }
 }
 
@@ -93,16 +93,16 @@ pub(super) async fn would_free(db: &Database, jobs: &[JobId]) -> Result<Reclaime
                    + (SELECT coalesce(sum(length(body)), 0) FROM anthill.frames JOIN going USING (job_id)))::bigint
                FROM (SELECT digest FROM candidates EXCEPT SELECT digest FROM kept) freed JOIN anthill.blobs USING (digest)";
     let rows = db
-        .query(sql, &[&jobs.iter().map(key).collect::<Vec<_>>()])
+        .query(sql, &[&jobs.iter().map(job_id_param).collect::<Vec<_>>()])
         .await?;
     Ok(ReclaimedStorage {
-        bodies: number(single_row(&rows), 0),
-        bytes: number(single_row(&rows), 1),
+        bodies: read_u64(single_row(&rows), 0),
+        bytes: read_u64(single_row(&rows), 1),
     })
 }
 
 /// Runs `work` inline, or on the blocking pool if `bytes` is large.
-async fn compute<T: Send + 'static>(
+async fn run_cpu_work<T: Send + 'static>(
     bytes: usize,
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {

@@ -11,10 +11,10 @@ use anthill_store::journal::{
 use tokio_postgres::Row;
 
 use crate::Database;
-use crate::columns::{bigint, hash, key, number, single_row};
+use crate::columns::{bigint, job_id_param, read_hash, read_u64, single_row};
 
 /// Maximum number of frames in one query.
-pub(super) const PAGE: usize = 512;
+pub(super) const PAGE_FRAMES: usize = 512;
 
 /// A head that accepts any epoch and any journal length.
 const ANY_HEAD: JournalHead = JournalHead {
@@ -31,8 +31,8 @@ pub(super) async fn read(
 ) -> Result<Vec<Frame>, StoreError> {
     let mut frames = Vec::new();
     while frames.len() < frames_max {
-        let wanted = PAGE.min(frames_max - frames.len());
-        let rows = rows(db, job_id, from.max(1) + frames.len() as u64, wanted).await?;
+        let wanted = PAGE_FRAMES.min(frames_max - frames.len());
+        let rows = fetch_rows(db, job_id, from.max(1) + frames.len() as u64, wanted).await?;
         let before = frames.len();
         let next = from.max(1) + frames.len() as u64;
         decode(job_id, next, &rows, &ANY_HEAD, &mut frames)
@@ -45,7 +45,7 @@ pub(super) async fn read(
 }
 
 /// Returns the rows of up to `count` frames starting at number `from`, preceded by the row of their predecessor.
-pub(super) async fn rows(
+pub(super) async fn fetch_rows(
     db: &Database,
     job_id: JobId,
     from: u64,
@@ -56,7 +56,7 @@ pub(super) async fn rows(
     db.query(
         sql,
         &[
-            &key(&job_id),
+            &job_id_param(&job_id),
             &bigint(from),
             &bigint(count + usize::from(from > 1)),
         ],
@@ -74,8 +74,8 @@ pub(super) fn decode(
     frames: &mut Vec<Frame>,
 ) -> Result<(), WalkError> {
     let (prev, rest) = match rows.split_first() {
-        Some((first, rest)) if number(first, 0) == from - 1 => {
-            (hash(first, 3).map_err(WalkError::Store)?, rest)
+        Some((first, rest)) if read_u64(first, 0) == from - 1 => {
+            (read_hash(first, 3).map_err(WalkError::Store)?, rest)
         }
         Some(_) if from > 1 => {
             return Err(WalkError::Corrupt(ChainCorruption::new(
@@ -89,13 +89,13 @@ pub(super) fn decode(
     for row in rest {
         let header = FrameHeader {
             job_id,
-            seq: number(row, 0),
-            epoch: number(row, 1),
-            at: Timestamp(number(row, 2)),
+            seq: read_u64(row, 0),
+            epoch: read_u64(row, 1),
+            at: Timestamp(read_u64(row, 2)),
         };
         let raw = RawFrame {
             header,
-            hash: hash(row, 3).map_err(WalkError::Store)?,
+            hash: read_hash(row, 3).map_err(WalkError::Store)?,
             body: row.get(4),
         };
         frames.push(link.check(&raw, head)?);
@@ -117,7 +117,7 @@ pub(super) async fn put_snapshot(
         .query(
             sql,
             &[
-                &key(&job_id),
+                &job_id_param(&job_id),
                 &bigint(*seq),
                 &checksum.as_bytes().as_slice(),
                 state,
@@ -136,13 +136,13 @@ pub(super) async fn put_snapshot(
 /// Reads and checks the snapshot of a job.
 pub(super) async fn snapshot(db: &Database, job_id: JobId) -> Result<Option<JournalSnapshot>, StoreError> {
     let sql = "SELECT seq, hash, state FROM anthill.snapshots WHERE job_id = $1";
-    let rows = db.query(sql, &[&key(&job_id)]).await?;
+    let rows = db.query(sql, &[&job_id_param(&job_id)]).await?;
     let Some(row) = rows.first() else { return Ok(None) };
     let snapshot = JournalSnapshot {
-        seq: number(row, 0),
+        seq: read_u64(row, 0),
         state: row.get(2),
     };
-    if hash(row, 1)? == snapshot_hash(job_id, snapshot.seq, &snapshot.state) {
+    if read_hash(row, 1)? == snapshot_hash(job_id, snapshot.seq, &snapshot.state) {
         return Ok(Some(snapshot));
     }
     let detail = format!("checksum mismatch in the snapshot of job {job_id}");

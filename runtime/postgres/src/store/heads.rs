@@ -11,7 +11,7 @@ use anthill_store::journal::JournalHead;
 use tracing::error;
 
 use crate::Database;
-use crate::columns::{self, fixed, key, single_row};
+use crate::columns::{self, job_id_param, single_row, to_array};
 
 /// Maximum number of heads in each of the cache's two generations. An evicted head is read from the database again.
 const GENERATION_MAX: usize = 14 * 1024;
@@ -63,14 +63,17 @@ impl HeadCache {
         .concat();
         let sql = "SELECT * FROM anthill.take_lease($1, $2, $3)";
         let rows = db
-            .query(sql, &[&key(&job_id), &holder.as_bytes().as_slice(), &request])
+            .query(
+                sql,
+                &[&job_id_param(&job_id), &holder.as_bytes().as_slice(), &request],
+            )
             .await?;
-        let head = columns::head(single_row(&rows))?;
+        let head = columns::read_head(single_row(&rows))?;
         if head.epoch == 0 {
             let owner = single_row(&rows)
                 .get::<_, Option<&[u8]>>(3)
                 .ok_or(StoreError::LeaseLost)?;
-            let owner = NodeId::from_bytes(fixed(owner)?);
+            let owner = NodeId::from_bytes(to_array(owner)?);
             return Err(StoreError::Owned { job_id, owner });
         }
         check_no_frames_lost(job_id, known, head)?;
@@ -100,8 +103,8 @@ pub(super) async fn load(db: &Database, job_id: JobId) -> Result<JournalHead, St
     let sql = "SELECT j.epoch, f.seq, f.hash FROM anthill.jobs j LEFT JOIN LATERAL (
                    SELECT seq, hash FROM anthill.frames WHERE job_id = $1 ORDER BY seq DESC LIMIT 1) f ON true
                WHERE j.job_id = $1";
-    let rows = db.query(sql, &[&key(&job_id)]).await?;
-    rows.first().map_or(Ok(JournalHead::EMPTY), columns::head)
+    let rows = db.query(sql, &[&job_id_param(&job_id)]).await?;
+    rows.first().map_or(Ok(JournalHead::EMPTY), columns::read_head)
 }
 
 /// Fails if a journal has lost acknowledged frames. A job that continued from the shorter journal would repeat its

@@ -12,7 +12,7 @@ use super::batch::{self, FrameRun, PreparedFrame};
 use super::blobs::PackedBlob;
 use super::rows::costs_array;
 use super::{PgStore, heads};
-use crate::columns::{bigint, key};
+use crate::columns::{bigint, job_id_param};
 
 /// The author id of imported frames. It matches no node, so no node exports their traces.
 const NO_AUTHOR: i64 = 0;
@@ -33,14 +33,14 @@ impl PgStore {
                                ON CONFLICT (job_id) DO UPDATE SET epoch = greatest(j.epoch, $2))
                            INSERT INTO anthill.journals (job_id) VALUES ($1) ON CONFLICT DO NOTHING";
                 self.db
-                    .execute(sql, &[&key(&job_id), &bigint(page.head.epoch)])
+                    .execute(sql, &[&job_id_param(&job_id), &bigint(page.head.epoch)])
                     .await?;
                 stored.epoch = page.head.epoch;
             }
             stored = self.copy(job_id, stored, page.frames).await?;
         };
         if !batch::is_stored(&self.db, job_id, original).await? {
-            return Err(differs(job_id));
+            return Err(mismatch_error(job_id));
         }
         let failure = self.project(vec![job_id]).await?.remove(&job_id);
         failure.map_or(Ok(original), Err)
@@ -81,7 +81,7 @@ impl PgStore {
                 needed: Vec::new(),
             });
             if run.after.head != raw.hash {
-                return Err(differs(job_id));
+                return Err(mismatch_error(job_id));
             }
         }
         let after = run.after;
@@ -89,12 +89,12 @@ impl PgStore {
         if absent.is_empty() {
             Ok(after)
         } else {
-            Err(differs(job_id))
+            Err(mismatch_error(job_id))
         }
     }
 }
 
-fn differs(job_id: JobId) -> StoreError {
+fn mismatch_error(job_id: JobId) -> StoreError {
     let detail =
         format!("the database has a different journal of job {job_id}; migrate to an empty database");
     StoreError::Invalid { detail }

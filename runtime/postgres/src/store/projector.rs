@@ -25,7 +25,7 @@ use super::backlog::{Backlog, BufferedRun};
 use super::frames;
 use super::rows::ProjectionChanges;
 use crate::Database;
-use crate::columns::{job_id, key, number};
+use crate::columns::{job_id, job_id_param, read_u64};
 
 /// Maximum number of jobs in one statement, and of new frames for each of them.
 const JOBS_MAX: usize = 256;
@@ -44,12 +44,12 @@ const WEIGHT_MAX: usize = 200_000;
 const JOB_WEIGHT: usize = 16;
 
 /// The jobs whose journals cannot be folded, with the reasons.
-pub(super) type Failures = BTreeMap<JobId, StoreError>;
+pub(super) type ProjectionFailures = BTreeMap<JobId, StoreError>;
 
 /// A reader's request to project jobs now.
 pub(super) struct ProjectionRequest {
     pub(super) jobs: Vec<JobId>,
-    pub(super) reply: oneshot::Sender<Result<Failures, StoreError>>,
+    pub(super) reply: oneshot::Sender<Result<ProjectionFailures, StoreError>>,
 }
 
 /// The background task that updates the read models.
@@ -94,7 +94,7 @@ impl Projector {
                 debug!(%error, "cannot update the read models");
             }
             for ProjectionRequest { jobs, reply } in take(&mut waiting) {
-                let own = |failures: &Failures| {
+                let own = |failures: &ProjectionFailures| {
                     jobs.iter()
                         .filter_map(|job_id| Some((*job_id, failures.get(job_id)?.clone())))
                         .collect()
@@ -107,13 +107,13 @@ impl Projector {
     }
 
     /// Projects at least the frames that these jobs have now.
-    async fn project(&mut self, mut jobs: Vec<JobId>) -> Result<Failures, StoreError> {
-        let mut failures = Failures::new();
+    async fn project(&mut self, mut jobs: Vec<JobId>) -> Result<ProjectionFailures, StoreError> {
+        let mut failures = ProjectionFailures::new();
         let mut refolded = BTreeSet::new();
         while !jobs.is_empty() {
             let chunk = jobs.split_off(jobs.len().saturating_sub(JOBS_MAX));
             let outcome = self.project_chunk(&chunk, &mut failures).await;
-            let (unfinished, misfits) = outcome.inspect_err(|_| self.backlog.add_again(&chunk))?;
+            let (unfinished, misfits) = outcome.inspect_err(|_| self.backlog.requeue(&chunk))?;
             jobs.extend(unfinished.into_iter().filter(|job_id| !misfits.contains(job_id)));
             for job_id in misfits {
                 // The database has lost a projection or frames since this fold was built, so discard the
@@ -135,7 +135,7 @@ impl Projector {
     async fn project_chunk(
         &mut self,
         jobs: &[JobId],
-        failures: &mut Failures,
+        failures: &mut ProjectionFailures,
     ) -> Result<(Vec<JobId>, Vec<JobId>), StoreError> {
         let steps = self.plan(jobs).await?;
         let db = &self.db;
@@ -163,7 +163,7 @@ impl Projector {
         {
             match outcome {
                 Ok(()) if fold.seq() > cursor => changes.add(job_id, cursor, &fold, &delta),
-                Ok(()) => changes.add_current(job_id),
+                Ok(()) => changes.add_up_to_date(job_id),
                 Err(error @ (StoreError::Corrupt { .. } | StoreError::TooNew { .. })) => {
                     error!(%job_id, %error, "cannot update the read models from a journal");
                     failures.insert(job_id, error);
@@ -191,7 +191,7 @@ impl Projector {
             .iter()
             .map(|job_id| (*job_id, self.backlog.take(*job_id)))
             .collect();
-        let ids: Vec<_> = jobs.iter().map(key).collect();
+        let ids: Vec<_> = jobs.iter().map(job_id_param).collect();
         let mut steps = Vec::new();
         for row in self
             .db
@@ -199,7 +199,7 @@ impl Projector {
             .await?
         {
             let job_id = job_id(&row, 0)?;
-            let cursor = number(&row, 1);
+            let cursor = read_u64(&row, 1);
             let cached = self
                 .folds
                 .remove(&job_id)
@@ -207,7 +207,7 @@ impl Projector {
             steps.push(ProjectionStep {
                 job_id,
                 cursor,
-                last: number(&row, 2),
+                last: read_u64(&row, 2),
                 fold: cached.map_or_else(|| JobFold::new(job_id), |(fold, _)| fold),
                 fresh: fresh.remove(&job_id).unwrap_or_default(),
                 delta: ProjectionDelta::default(),
@@ -274,8 +274,8 @@ impl ProjectionStep {
             // The page starts with the last folded frame, which shows whether the fold belongs to this journal.
             let seq = self.fold.seq();
             let head = self.fold.head();
-            let count =
-                usize::try_from(until - seq.max(1) + 1).map_or(frames::PAGE, |count| count.min(frames::PAGE));
+            let count = usize::try_from(until - seq.max(1) + 1)
+                .map_or(frames::PAGE_FRAMES, |count| count.min(frames::PAGE_FRAMES));
             let mut page = frames::read(db, self.job_id, seq, count).await?.into_iter();
             if seq > 0 && page.next().is_none_or(|frame| frame.hash != head) {
                 self.fold = JobFold::new(self.job_id);

@@ -15,7 +15,7 @@ use anthill_store::{Engine as _, encode_events};
 use futures::future::join_all;
 
 use super::PgStore;
-use crate::columns::{bigint, key};
+use crate::columns::{bigint, job_id_param};
 use crate::{Database, DatabaseUrl};
 
 /// Frames of each job in one slice.
@@ -36,7 +36,7 @@ async fn appends_against_a_plain_insert() {
     let table =
         "CREATE TABLE plain (seq bigint, job_id bytea, hash bytea, body bytea, PRIMARY KEY (job_id, seq))";
     db.execute(table, &[]).await.expect("a table");
-    let plain = db.reserved();
+    let plain = db.with_reserved_pool();
     let clock = Arc::new(SystemClock::new());
     let engine = PgStore::open(&db, clock.clone(), "bench");
     let store: Arc<dyn Store> = Arc::new(engine.clone());
@@ -87,7 +87,7 @@ async fn appends_against_a_plain_insert() {
 
 /// Inserts one row for each job in one statement.
 async fn insert(db: &Database, jobs: &[JobId], seq: u64, body: &[u8]) {
-    let ids: Vec<_> = jobs.iter().map(key).collect();
+    let ids: Vec<_> = jobs.iter().map(job_id_param).collect();
     let hashes = vec![&body[..32]; jobs.len()];
     let bodies = vec![body; jobs.len()];
     let sql = "INSERT INTO plain SELECT $1, * FROM unnest($2, $3, $4)";

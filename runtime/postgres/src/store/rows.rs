@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use anthill_contracts::id::JobId;
-use anthill_contracts::ports::store::{Costs, StoreError};
+use anthill_contracts::ports::store::{ModelCosts, StoreError};
 use anthill_store::fold::{JobFold, MemoEntry, ProjectionDelta};
 use serde::Serialize;
 
 use crate::Database;
-use crate::columns::{bigint, job_ids, key, single_row};
+use crate::columns::{bigint, job_id_param, job_ids, single_row};
 
 /// The parameters of `anthill.project`.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ pub(super) struct ProjectionChanges {
 
 impl ProjectionChanges {
     /// Adds a job whose rows are already current, to clear its unprojected mark.
-    pub(super) fn add_current(&mut self, job_id: JobId) {
+    pub(super) fn add_up_to_date(&mut self, job_id: JobId) {
         self.add(job_id, 0, &JobFold::new(job_id), &ProjectionDelta::default());
     }
 
@@ -39,7 +39,7 @@ impl ProjectionChanges {
             bigint(fold.seq()),
             fold.head().as_bytes().to_vec(),
         )]);
-        let summary = fold.job().map(|job| {
+        let summary = fold.job_row().map(|job| {
             let reason = job.reason.map(|reason| reason.to_string());
             [
                 Some(job.tenant.to_string()),
@@ -56,7 +56,7 @@ impl ProjectionChanges {
             self.push("plan", 0, 0, None, json(&fold.plan()));
         }
         for position in &delta.tasks {
-            self.push("task", *position as u64, 0, None, json(&fold.task(*position)));
+            self.push("task", *position as u64, 0, None, json(&fold.task_row(*position)));
         }
         for (position, step) in &delta.steps {
             self.push("step", *position, 0, None, json(step));
@@ -73,7 +73,7 @@ impl ProjectionChanges {
 
     /// Adds the rows that are looked up across jobs.
     fn add_indexed(&mut self, fold: &JobFold, delta: &ProjectionDelta) {
-        for call in delta.calls.iter().filter_map(|position| fold.call(*position)) {
+        for call in delta.calls.iter().filter_map(|position| fold.call_row(*position)) {
             let approval_id = call.approval.as_ref().map(|approval| approval.approval_id);
             let keys = (
                 &call.tenant,
@@ -129,7 +129,8 @@ impl ProjectionChanges {
         if self.ids.is_empty() {
             return Ok(Vec::new());
         }
-        let [ids, row_ids] = [&self.ids, &self.row_ids].map(|ids| ids.iter().map(key).collect::<Vec<_>>());
+        let [ids, row_ids] =
+            [&self.ids, &self.row_ids].map(|ids| ids.iter().map(job_id_param).collect::<Vec<_>>());
         let [tenants, statuses, reasons, summaries] = &self.summaries;
         let cursors = &self.cursors;
         let sql = "SELECT anthill.project($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)";
@@ -143,7 +144,7 @@ impl ProjectionChanges {
 }
 
 /// Formats costs as the array in `anthill.spending`.
-pub(super) fn costs_array(costs: Costs) -> String {
+pub(super) fn costs_array(costs: ModelCosts) -> String {
     let [known, unknown] = [costs.known, costs.unknown]
         .map(|amount| format!("{},{},{}", amount.tokens_in, amount.tokens_out, amount.usd_micro));
     format!("{{{known},{unknown}}}")

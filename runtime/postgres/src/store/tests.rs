@@ -32,7 +32,7 @@ async fn run(db: &Database, sql: &str) {
     db.connection()
         .await
         .expect("a connection")
-        .script(sql)
+        .execute_script(sql)
         .await
         .expect(sql);
 }
@@ -183,7 +183,7 @@ async fn a_takeover_and_an_append_are_serialized(db: &Database) {
         "SELECT anthill.take_lease({}, 'node', 'request')",
         literal(job_id.as_bytes())
     );
-    other.script(&takeover).await.expect("a lease");
+    other.execute_script(&takeover).await.expect("a lease");
     let (late, ()) = join!(old.try_append(1, 2, started(1), Vec::new()), async {
         until_blocked(db, 1).await;
         other.commit().await.expect("a commit");
@@ -203,7 +203,7 @@ async fn a_takeover_and_an_append_are_serialized(db: &Database) {
     assert_eq!(old.epoch, 3, "the repeated request got no further epoch");
     other.begin().await.expect("a transaction");
     other
-        .script("LOCK anthill.frames IN SHARE MODE")
+        .execute_script("LOCK anthill.frames IN SHARE MODE")
         .await
         .expect("a lock");
     let takeover = async {
@@ -245,7 +245,7 @@ async fn a_lease_respects_owners_and_departures(db: &Database) {
     let mut other = db.connection().await.expect("a connection");
     other.begin().await.expect("a transaction");
     other
-        .script(&format!("SELECT anthill.depart({node}, NULL)"))
+        .execute_script(&format!("SELECT anthill.depart({node}, NULL)"))
         .await
         .expect("a departure");
     let (late, ()) = join!(store.take_lease(job_id, owner), async {
@@ -359,7 +359,7 @@ async fn a_sweep_keeps_the_blob_of_an_append_in_flight(db: &Database) {
     let mut other = db.connection().await.expect("a connection");
     other.begin().await.expect("a transaction");
     other
-        .script("LOCK anthill.frames IN SHARE MODE")
+        .execute_script("LOCK anthill.frames IN SHARE MODE")
         .await
         .expect("a lock");
     let sweep = async {
@@ -530,7 +530,7 @@ async fn appends_survive_unknown_commits_and_a_crash() {
     let mut other = direct.connection().await.expect("a connection");
     other.begin().await.expect("a transaction");
     other
-        .script("LOCK anthill.frames IN SHARE MODE")
+        .execute_script("LOCK anthill.frames IN SHARE MODE")
         .await
         .expect("a lock");
     let mut queued = Vec::new();

@@ -13,14 +13,14 @@ use anthill_contracts::ports::calls::{CallFilter, CallRow, OpenCallCounts};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::cluster::StoreFuture;
 use anthill_contracts::ports::store::{
-    ArtifactRow, Costs, JobFilter, JobRow, JobStatus, Memo, OpenJobs, ReadModels, StepRow, StoreError,
+    ArtifactRow, JobFilter, JobRow, JobStatus, Memo, ModelCosts, OpenJobs, ReadModels, StepRow, StoreError,
     TaskRow,
 };
-use anthill_store::listing::{add_open, calls_max, jobs_max};
+use anthill_store::listing::{add_open_calls, calls_max, jobs_max};
 use serde::de::DeserializeOwned;
 
 use super::PgStore;
-use crate::columns::{self, bigint, job_ids, key, number, single_row};
+use crate::columns::{self, bigint, job_id_param, job_ids, read_u64, single_row};
 use crate::parameter::Parameter;
 
 /// Maximum number of times that a read requests the projection of the same frames before it fails.
@@ -41,7 +41,7 @@ enum FreshnessScope {
 
 impl FreshnessScope {
     /// Returns the query that selects the jobs in this scope that have unprojected frames.
-    const fn lagging(self) -> &'static str {
+    const fn lagging_jobs_sql(self) -> &'static str {
         match self {
             Self::Job => "SELECT job_id FROM anthill.unprojected WHERE job_id = $1",
             Self::Tenant => {
@@ -65,7 +65,7 @@ impl PgStore {
         sql: &str,
         parameters: &[&dyn Parameter],
     ) -> Result<Vec<T>, StoreError> {
-        let lagging = scope.lagging();
+        let lagging = scope.lagging_jobs_sql();
         let checked = format!(
             "SELECT jobs, CASE WHEN jobs = '{{}}' THEN ARRAY({sql}) END,
                  ARRAY(SELECT coalesce((SELECT stored FROM anthill.cursors(ARRAY[id])), 0) FROM unnest(jobs) id)
@@ -96,8 +96,10 @@ impl PgStore {
                 }
                 wanted.remove(&job_id);
             }
-            let (ids, seqs): (Vec<_>, Vec<_>) =
-                wanted.iter().map(|(job_id, seq)| (key(job_id), *seq)).unzip();
+            let (ids, seqs): (Vec<_>, Vec<_>) = wanted
+                .iter()
+                .map(|(job_id, seq)| (job_id_param(job_id), *seq))
+                .unzip();
             let rows = self
                 .db
                 .query(&confirmed, &[parameters, &[&ids, &seqs]].concat())
@@ -112,11 +114,11 @@ impl PgStore {
     }
 
     /// Returns the spending of one tenant, or of each.
-    async fn totals(
+    async fn spending_totals(
         &self,
         tenant: Option<&TenantId>,
         since: Timestamp,
-    ) -> Result<BTreeMap<TenantId, Costs>, StoreError> {
+    ) -> Result<BTreeMap<TenantId, ModelCosts>, StoreError> {
         let sum = |index| format!("least(sum(costs[{index}]), {})", u64::MAX);
         let [known, unknown] = [[1, 2, 3], [4, 5, 6]].map(|indexes| indexes.map(sum).join(", "));
         let sql = format!(
@@ -138,12 +140,12 @@ impl PgStore {
         };
         let spent = rows.into_iter().map(|(tenant, sums)| {
             let [known, unknown] = sums.map(amount);
-            (tenant, Costs { known, unknown })
+            (tenant, ModelCosts { known, unknown })
         });
         Ok(spent.filter(|(_, costs)| !costs.is_zero()).collect())
     }
 
-    async fn details<T: DeserializeOwned>(
+    async fn read_details<T: DeserializeOwned>(
         &self,
         job_id: JobId,
         kind: &str,
@@ -154,7 +156,7 @@ impl PgStore {
         self.read(
             FreshnessScope::Job,
             sql,
-            &[&key(&job_id), &kind, &bigint(at.start), &bigint(at.end)],
+            &[&job_id_param(&job_id), &kind, &bigint(at.start), &bigint(at.end)],
         )
         .await
     }
@@ -169,7 +171,7 @@ impl ReadModels for PgStore {
                 .read(
                     FreshnessScope::Memo,
                     sql,
-                    &[&key(&asker), &memo_key.to_string(), &tenant.as_str()],
+                    &[&job_id_param(&asker), &memo_key.to_string(), &tenant.as_str()],
                 )
                 .await?;
             Ok(found.pop().map(|(job_id, task_id, output, cost, score)| Memo {
@@ -192,7 +194,7 @@ impl ReadModels for PgStore {
                        ORDER BY job_id DESC LIMIT $4";
             let tenant = filter.tenant.as_ref().map(TenantId::as_str);
             let status = filter.state.map(JobStatus::as_str);
-            let before = filter.before.as_ref().map(key);
+            let before = filter.before.as_ref().map(job_id_param);
             self.read(
                 FreshnessScope::Tenant,
                 sql,
@@ -211,13 +213,18 @@ impl ReadModels for PgStore {
 
     fn job(&self, job_id: JobId) -> StoreFuture<'_, Option<JobRow>> {
         let sql = "SELECT summary FROM anthill.journals WHERE job_id = $1 AND summary IS NOT NULL";
-        Box::pin(async move { Ok(self.read(FreshnessScope::Job, sql, &[&key(&job_id)]).await?.pop()) })
+        Box::pin(async move {
+            Ok(self
+                .read(FreshnessScope::Job, sql, &[&job_id_param(&job_id)])
+                .await?
+                .pop())
+        })
     }
 
     fn plan(&self, job_id: JobId) -> StoreFuture<'_, Plan> {
         Box::pin(async move {
             Ok(self
-                .details(job_id, "plan", 0..1)
+                .read_details(job_id, "plan", 0..1)
                 .await?
                 .pop()
                 .unwrap_or_default())
@@ -225,11 +232,11 @@ impl ReadModels for PgStore {
     }
 
     fn tasks_at(&self, job_id: JobId, positions: Range<u64>) -> StoreFuture<'_, Vec<TaskRow>> {
-        Box::pin(self.details(job_id, "task", positions))
+        Box::pin(self.read_details(job_id, "task", positions))
     }
 
     fn steps_at(&self, job_id: JobId, positions: Range<u64>) -> StoreFuture<'_, Vec<StepRow>> {
-        Box::pin(self.details(job_id, "step", positions))
+        Box::pin(self.read_details(job_id, "step", positions))
     }
 
     fn artifacts_at(&self, job_id: JobId, positions: Range<u64>) -> StoreFuture<'_, Vec<ArtifactRow>> {
@@ -243,7 +250,7 @@ impl ReadModels for PgStore {
             let start = bigint(positions.start);
             let end = bigint(positions.end);
             let rows = self
-                .read(FreshnessScope::Job, sql, &[&key(&job_id), &start, &end])
+                .read(FreshnessScope::Job, sql, &[&job_id_param(&job_id), &start, &end])
                 .await?;
             Ok(rows
                 .into_iter()
@@ -264,7 +271,7 @@ impl ReadModels for PgStore {
                            AND ($6 IS NULL OR (job_id, position) > ($6, $7))
                        ORDER BY job_id, position LIMIT $8";
             let tenant = filter.tenant.as_ref().map(TenantId::as_str);
-            let job = filter.job_id.as_ref().map(key);
+            let job = filter.job_id.as_ref().map(job_id_param);
             let (scope, subject): (_, &dyn Parameter) = match job {
                 Some(_) => (FreshnessScope::Job, &job),
                 None => (FreshnessScope::Tenant, &tenant),
@@ -272,7 +279,7 @@ impl ReadModels for PgStore {
             let after = filter
                 .after
                 .as_ref()
-                .map(|after| (key(&after.job_id), bigint(after.position)));
+                .map(|after| (job_id_param(&after.job_id), bigint(after.position)));
             let state = filter.state.map(CallState::as_str);
             let after = after.unzip();
             let limit = bigint(calls_max(&filter));
@@ -296,20 +303,20 @@ impl ReadModels for PgStore {
             let states: Vec<_> = states.map(CallState::as_str).collect();
             let mut open = BTreeMap::new();
             for (tenant, state, count, since) in self.read(FreshnessScope::Orphans, sql, &[&states]).await? {
-                add_open(open.entry(tenant).or_default(), state, count, Timestamp(since));
+                add_open_calls(open.entry(tenant).or_default(), state, count, Timestamp(since));
             }
             Ok(open)
         })
     }
 
-    fn spent(&self, since: Timestamp) -> StoreFuture<'_, BTreeMap<TenantId, Costs>> {
-        Box::pin(self.totals(None, since))
+    fn spent(&self, since: Timestamp) -> StoreFuture<'_, BTreeMap<TenantId, ModelCosts>> {
+        Box::pin(self.spending_totals(None, since))
     }
 
-    fn spent_by(&self, tenant: TenantId, since: Timestamp) -> StoreFuture<'_, Costs> {
+    fn spent_by(&self, tenant: TenantId, since: Timestamp) -> StoreFuture<'_, ModelCosts> {
         Box::pin(async move {
             Ok(self
-                .totals(Some(&tenant), since)
+                .spending_totals(Some(&tenant), since)
                 .await?
                 .remove(&tenant)
                 .unwrap_or_default())
@@ -334,7 +341,7 @@ impl ReadModels for PgStore {
             let sql = "SELECT sum(bytes)::bigint, count(*) FROM anthill.journals WHERE tenant = $1";
             let rows = self.db.query(sql, &[&tenant.as_str()]).await?;
             let row = single_row(&rows);
-            Ok((number(row, 0), number(row, 1)))
+            Ok((read_u64(row, 0), read_u64(row, 1)))
         })
     }
 
@@ -342,7 +349,7 @@ impl ReadModels for PgStore {
         Box::pin(async move {
             let sql = "SELECT job_id, bytes FROM anthill.journals WHERE tenant = $1";
             let rows = self.db.query(sql, &[&tenant.as_str()]).await?;
-            let size = |row| Ok((columns::job_id(row, 0)?, number(row, 1)));
+            let size = |row| Ok((columns::job_id(row, 0)?, read_u64(row, 1)));
             rows.iter().map(size).collect()
         })
     }

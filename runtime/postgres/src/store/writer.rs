@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use anthill_contracts::id::JobId;
 use anthill_contracts::ports::clock::Clock;
-use anthill_contracts::ports::store::{Durable, StoreError};
+use anthill_contracts::ports::store::{DurabilityFuture, StoreError};
 use anthill_store::blob_cache::BlobCache;
 use anthill_store::change_feed::ChangeFeed;
 use anthill_store::journal::{AppendRejection, FrameHeader, JournalHead};
@@ -83,7 +83,7 @@ impl AppendQueue {
     }
 
     /// Waits for capacity and queues a frame.
-    pub(super) async fn push(&self, frame: Option<PreparedFrame>) -> Result<Durable, StoreError> {
+    pub(super) async fn push(&self, frame: Option<PreparedFrame>) -> Result<DurabilityFuture, StoreError> {
         let bytes = u32::try_from(frame.as_ref().map_or(0, PreparedFrame::bytes)).unwrap_or(u32::MAX);
         let room = Arc::clone(&self.capacity)
             .acquire_many_owned(bytes.min(QUEUE_BYTES_MAX))
@@ -91,14 +91,14 @@ impl AppendQueue {
         let (sender, outcome) = oneshot::channel();
         let reply = AppendReply {
             sender,
-            _permit: room.map_err(|_| closed())?,
+            _permit: room.map_err(|_| closed_error())?,
         };
         self.sender
             .send(QueuedAppend { frame, reply })
             .await
-            .map_err(|_| closed())?;
+            .map_err(|_| closed_error())?;
         Ok(Box::pin(async move {
-            outcome.await.unwrap_or_else(|_| Err(closed()))
+            outcome.await.unwrap_or_else(|_| Err(closed_error()))
         }))
     }
 
@@ -108,7 +108,7 @@ impl AppendQueue {
     }
 
     /// Returns whether the writer's task has ended.
-    pub(super) fn is_abandoned(&self) -> bool {
+    pub(super) fn has_writer_ended(&self) -> bool {
         self.sender.is_closed()
     }
 }
@@ -138,7 +138,7 @@ impl PgWriter {
             let mut waiting: VecDeque<QueuedAppend> = std::mem::take(&mut taken).into();
             gauge!(QUEUE).set((queue.len() + waiting.len()) as f64);
             while !waiting.is_empty() {
-                let group = self.gather(&mut waiting).await;
+                let group = self.build_group(&mut waiting).await;
                 self.commit(group).await;
             }
             gauge!(QUEUE).set(queue.len() as f64);
@@ -149,7 +149,7 @@ impl PgWriter {
 
     /// Builds a group from the front of the queue, until the group is full or the next entry must wait for
     /// the group to commit.
-    async fn gather(&self, waiting: &mut VecDeque<QueuedAppend>) -> CommitGroup {
+    async fn build_group(&self, waiting: &mut VecDeque<QueuedAppend>) -> CommitGroup {
         let mut group = CommitGroup::default();
         while let Some(QueuedAppend { frame, reply }) = waiting.pop_front_if(|next| group.accepts(next)) {
             let Some(frame) = frame else {
@@ -216,7 +216,7 @@ impl PgWriter {
             .into_iter()
             .map(|(job_id, run)| (run, replies.remove(&job_id)))
             .collect();
-        self.announce(stored);
+        self.publish_committed(stored);
         for reply in replies.into_values().flatten() {
             reply.send(Ok(()));
         }
@@ -229,7 +229,7 @@ impl PgWriter {
     }
 
     /// Passes durable frames to the caches, the projector and the metrics.
-    fn announce(&self, runs: Vec<(JobId, FrameRun)>) {
+    fn publish_committed(&self, runs: Vec<(JobId, FrameRun)>) {
         let PgWriterState {
             heads,
             recent,
@@ -310,7 +310,7 @@ impl CommitGroup {
     }
 }
 
-fn closed() -> StoreError {
+fn closed_error() -> StoreError {
     StoreError::Stopped {
         detail: "the store is closed".to_owned(),
     }

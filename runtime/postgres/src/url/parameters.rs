@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use tokio_postgres::Config;
 
-use super::decoded;
-use crate::failure::causes;
+use super::percent_decode;
+use crate::failure::error_chain;
 
 /// The way a connection parameter is handled.
 #[derive(Clone, Copy)]
@@ -24,7 +24,7 @@ enum ParameterHandling {
 }
 
 /// Each parameter's name, its environment variable (empty if none is read), and its handling.
-const KNOWN: &[(&str, &str, ParameterHandling)] = &[
+const KNOWN_PARAMETERS: &[(&str, &str, ParameterHandling)] = &[
     ("host", "PGHOST", ParameterHandling::Driver),
     ("hostaddr", "PGHOSTADDR", ParameterHandling::Driver),
     ("port", "PGPORT", ParameterHandling::Driver),
@@ -110,7 +110,7 @@ impl Parameters {
                 .entry("sslmode".to_owned())
                 .or_insert_with(|| "require".to_owned());
         }
-        for (name, variable, handling) in KNOWN {
+        for (name, variable, handling) in KNOWN_PARAMETERS {
             let mut source = format!("the option `{name}`");
             if let Some(value) = variables.get(*variable).filter(|_| !values.contains_key(*name)) {
                 values.insert((*name).to_owned(), value.clone());
@@ -142,7 +142,7 @@ impl Parameters {
 
     /// Returns the driver configuration for the parameters that the driver handles.
     pub(super) fn config(&self) -> Result<Config, String> {
-        let of_driver = KNOWN
+        let of_driver = KNOWN_PARAMETERS
             .iter()
             .filter(|(.., handling)| matches!(handling, ParameterHandling::Driver));
         let pairs = of_driver.filter_map(|(name, ..)| {
@@ -150,7 +150,7 @@ impl Parameters {
             Some(format!("{name}='{value}'"))
         });
         let parsed = pairs.collect::<Vec<_>>().join(" ").parse::<Config>();
-        parsed.map_err(|error| causes(&error))
+        parsed.map_err(|error| error_chain(&error))
     }
 
     /// Whether `require_auth` restricts the authentication method. Fails if it excludes SCRAM, the only method that can
@@ -176,9 +176,9 @@ fn parse_server(server: &str) -> BTreeMap<String, String> {
     });
     let (names, ports): (Vec<&str>, Vec<&str>) = pairs.unzip();
     BTreeMap::from([
-        ("host".to_owned(), decoded(&names.join(","))),
-        ("port".to_owned(), decoded(&ports.join(","))),
-        ("dbname".to_owned(), decoded(database)),
+        ("host".to_owned(), percent_decode(&names.join(","))),
+        ("port".to_owned(), percent_decode(&ports.join(","))),
+        ("dbname".to_owned(), percent_decode(database)),
     ])
 }
 
@@ -188,7 +188,7 @@ fn parse_query(query: &str) -> Result<BTreeMap<String, String>, String> {
     for option in query.split('&').filter(|option| !option.is_empty()) {
         let pair = option.split_once('=');
         let (name, value) = pair.ok_or("expected options of the form `?NAME=VALUE&NAME=VALUE`")?;
-        if !KNOWN.iter().any(|(known, ..)| *known == name) {
+        if !KNOWN_PARAMETERS.iter().any(|(known, ..)| *known == name) {
             // Do not quote the option, which may be the rest of a password with an unencoded `&`.
             if query.contains("password=") {
                 return Err("it has an invalid option: percent-encode the password".to_owned());
@@ -197,9 +197,9 @@ fn parse_query(query: &str) -> Result<BTreeMap<String, String>, String> {
         }
         let value = match values.get(name) {
             Some(earlier) if ["host", "hostaddr", "port"].contains(&name) => {
-                format!("{earlier},{}", decoded(value))
+                format!("{earlier},{}", percent_decode(value))
             }
-            _ => decoded(value),
+            _ => percent_decode(value),
         };
         values.insert(name.to_owned(), value);
     }

@@ -6,9 +6,9 @@ fn advice(network: &Network, holds: SandboxEnforcement, errors: &str) -> Option<
     let mut advisor = FailureAdvisor::new(network.clone(), holds, None);
     advisor.record_stderr(errors.as_bytes());
     advisor.record_stderr("\n\tat a.long.Trace(Trace.java:1)".repeat(200).as_bytes());
-    advisor.hint_for_exit(&Exit {
+    advisor.hint_for_exit(&ProgramExit {
         code: Some(1),
-        ..Exit::default()
+        ..ProgramExit::default()
     })
 }
 
@@ -103,10 +103,10 @@ fn advice_covers_exceeded_limits_but_not_success() {
     let mut advisor = FailureAdvisor::new(Network::default(), SandboxEnforcement::EVERYTHING, None);
     advisor.record_stdout_line(b"cannot open /srv/a: Permission denied");
     let advice = |code, excess: Option<&str>| {
-        advisor.hint_for_exit(&Exit {
+        advisor.hint_for_exit(&ProgramExit {
             code,
             excess: excess.map(str::to_owned),
-            ..Exit::default()
+            ..ProgramExit::default()
         })
     };
     for (excess, setting) in [

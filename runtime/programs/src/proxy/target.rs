@@ -68,11 +68,11 @@ pub(super) fn allowed_origin(
         message: "invalid proxy request: expected `CONNECT HOST:PORT` or an absolute `http` URL, without credentials"
             .to_owned(),
     })?;
-    if rules.refusal(&url, hosts).is_none() {
+    if rules.rejection_reason(&url, hosts).is_none() {
         return Ok(url);
     }
     Err(ProxyRejection::forbidden(match (url.scheme(), url.domain()) {
-        ("http", Some(name)) if !rules.lists(name) => format!(
+        ("http", Some(name)) if !rules.is_listed(name) => format!(
             "plain HTTP to `{name}` is not allowed: use `https`, or add its IP address and port to `may.network` and use those"
         ),
         _ => format!(

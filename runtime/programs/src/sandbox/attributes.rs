@@ -44,7 +44,7 @@ enum AttributeChange {
     Times(Option<i64>),
 }
 
-const CALLS: &[(libc::c_long, FileArgument, AttributeChange)] = &[
+const INTERCEPTED_CALLS: &[(libc::c_long, FileArgument, AttributeChange)] = &[
     (libc::SYS_fchmod, FileArgument::Descriptor, AttributeChange::Mode),
     (libc::SYS_fchmodat, FileArgument::At(None), AttributeChange::Mode),
     // `fchmodat2` has this number on all architectures.
@@ -109,7 +109,7 @@ impl AttributeBroker {
     /// Intercepts the calls of this thread and of the processes that it spawns. Returns `None` if the kernel can only
     /// deny them.
     pub(super) fn intercept(writable: Vec<PathBuf>) -> io::Result<Option<Self>> {
-        let listener = filter::intercept(CALLS.iter().map(|(number, ..)| *number))?;
+        let listener = filter::intercept(INTERCEPTED_CALLS.iter().map(|(number, ..)| *number))?;
         Ok(listener.map(|listener| Self { listener, writable }))
     }
 
@@ -160,7 +160,7 @@ fn handle_next(listener: &OwnedFd, writable: &[PathBuf]) -> bool {
 }
 
 fn perform(call: &SeccompNotif, writable: &[PathBuf]) -> io::Result<()> {
-    let known = CALLS
+    let known = INTERCEPTED_CALLS
         .iter()
         .find(|(number, ..)| *number == libc::c_long::from(call.data.nr));
     let &(_, naming, change) = known.ok_or(Errno::PERM)?;

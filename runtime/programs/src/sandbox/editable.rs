@@ -11,13 +11,13 @@ use super::runtimes::{entries, is_private, is_regular, name, read_text};
 
 /// File names that identify a directory as a bundle or a checkout. A Python environment inside one may have
 /// been shipped with it, and so is untrusted.
-const ORIGINS: [&str; 3] = ["bundle.toml", "roles", ".git"];
+const PROJECT_MARKERS: [&str; 3] = ["bundle.toml", "roles", ".git"];
 
 /// Maximum nesting of namespace packages, which have no `__init__.py`.
 const DEPTH_MAX: usize = 3;
 
 /// Maximum number of paths that are examined for one environment.
-const STEPS_MAX: usize = 4096;
+const EXAMINED_PATHS_MAX: usize = 4096;
 
 /// The paths that Python needs to import editable installs.
 #[derive(Debug, Default)]
@@ -35,8 +35,8 @@ impl EditableSources {
     /// Finds the sources of an environment that a bundle has chosen. If the environment is inside a bundle or a
     /// checkout, the sources must be too.
     pub(super) fn from_untrusted(root: &Path, home: Option<&Path>) -> Self {
-        let is_origin = |folder: &&Path| ORIGINS.iter().any(|mark| folder.join(mark).exists());
-        Self::within(
+        let is_origin = |folder: &&Path| PROJECT_MARKERS.iter().any(|mark| folder.join(mark).exists());
+        Self::find_within(
             root,
             root.ancestors().find(is_origin).unwrap_or(Path::new("/")),
             home,
@@ -45,14 +45,14 @@ impl EditableSources {
 
     /// Finds the sources of an environment that the operator has put on `PATH`.
     pub(super) fn from_trusted(root: &Path, home: Option<&Path>) -> Self {
-        Self::within(root, Path::new("/"), home)
+        Self::find_within(root, Path::new("/"), home)
     }
 
-    fn within(root: &Path, boundary: &Path, home: Option<&Path>) -> Self {
+    fn find_within(root: &Path, boundary: &Path, home: Option<&Path>) -> Self {
         let versions = entries(&root.join("lib")).filter(|folder| name(folder).starts_with("py"));
         let files = versions.flat_map(|folder| entries(&folder.join("site-packages")));
         let mut sources = Self::default();
-        for target in files.flat_map(|file| targets(&file)).take(STEPS_MAX) {
+        for target in files.flat_map(|file| targets(&file)).take(EXAMINED_PATHS_MAX) {
             // A finder names a single module without its extension.
             let real = fs::canonicalize(&target).or_else(|_| fs::canonicalize(target.with_extension("py")));
             let Ok(mut real) = real else { continue };
@@ -81,7 +81,7 @@ impl EditableSources {
 
     fn search(&mut self, folder: &Path, depth: usize) {
         let mut namespaces = Vec::new();
-        for path in entries(folder).take(STEPS_MAX.saturating_sub(self.steps)) {
+        for path in entries(folder).take(EXAMINED_PATHS_MAX.saturating_sub(self.steps)) {
             self.steps += 1;
             if name(&path).starts_with('.') || path.is_symlink() {
                 continue;

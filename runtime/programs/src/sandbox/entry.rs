@@ -23,9 +23,9 @@ pub fn launch_if_requested(arguments: impl IntoIterator<Item = OsString>) -> Opt
     if let Ok(channel) = io::stdin().as_fd().try_clone_to_owned() {
         let mut channel = UnixStream::from(channel);
         let started = match arguments.collect::<Vec<_>>().as_slice() {
-            [stage, plan, _, _, program @ ..] if stage == VIEW => init::outer(plan, program),
-            [stage, plan, sockets, program @ ..] if stage == init::INNER => {
-                init::inner(plan, sockets, program, &channel)
+            [stage, plan, _, _, program @ ..] if stage == VIEW => init::run_outer(plan, program),
+            [stage, plan, sockets, program @ ..] if stage == init::INNER_ARGUMENT => {
+                init::run_inner(plan, sockets, program, &channel)
             }
             arguments => launch(arguments, &channel).map(|never| match never {}),
         };

@@ -80,11 +80,11 @@ const DENIED_ON_ARCH: [libc::c_long; 1] = [294];
 ///
 /// The flags of `clone3` are in memory, which a filter cannot inspect, so programs fall back to `clone`. Data in a
 /// `memfd` counts towards no process's memory, so programs fall back to files.
-const UNKNOWN: [libc::c_long; 3] = [libc::SYS_clone3, libc::SYS_memfd_create, libc::SYS_memfd_secret];
+const ENOSYS_CALLS: [libc::c_long; 3] = [libc::SYS_clone3, libc::SYS_memfd_create, libc::SYS_memfd_secret];
 
 /// System calls that change extended attributes, which Landlock does not restrict. They fail as on a file system
 /// without such attributes, so `cp -p` and `tar` still work.
-const UNSUPPORTED: [libc::c_long; 9] = [
+const XATTR_CALLS: [libc::c_long; 9] = [
     libc::SYS_fremovexattr,
     libc::SYS_fsetxattr,
     libc::SYS_lremovexattr,
@@ -99,7 +99,7 @@ const UNSUPPORTED: [libc::c_long; 9] = [
 
 /// System calls that are otherwise filtered but are allowed in a [view](super::view), whose namespaces
 /// confine their effects.
-const LOCAL_TO_VIEW: [libc::c_long; 7] = [
+const ALLOWED_IN_VIEW: [libc::c_long; 7] = [
     libc::SYS_memfd_create,
     libc::SYS_mq_open,
     libc::SYS_msgget,
@@ -116,7 +116,7 @@ type Rules = BTreeMap<i64, Vec<SeccompRule>>;
 const SET_FLAGS: [u64; 3] = [0x4008_6602, 0x4004_6602, 0x401c_5820];
 
 /// The mask for a socket's type, without the flags.
-const SOCKET_KIND: u64 = 0xf;
+const SOCKET_TYPE_MASK: u64 = 0xf;
 
 /// System calls that change the limits or scheduling of the process in their first argument.
 const CHANGE_PROCESS: [libc::c_long; 5] = [
@@ -132,7 +132,7 @@ const CHANGE_PROCESS: [libc::c_long; 5] = [
 const CHANGE_PRIORITY: [(libc::c_long, u64); 2] = [(libc::SYS_setpriority, 2), (libc::SYS_ioprio_set, 3)];
 
 /// `clone` flags that create namespaces, in which a program would gain privileges.
-const NAMESPACES: [libc::c_int; 7] = [
+const NAMESPACE_FLAGS: [libc::c_int; 7] = [
     libc::CLONE_NEWCGROUP,
     libc::CLONE_NEWIPC,
     libc::CLONE_NEWNET,
@@ -154,65 +154,79 @@ pub(super) struct SyscallFilter(Vec<BpfProgram>);
 impl SyscallFilter {
     /// Builds the filters for a program with these permits, under the given Landlock ABI.
     pub(super) fn new(may: &Permits, landlock: ABI) -> io::Result<Self> {
-        let mut denied: Rules = DENIED.into_iter().chain(DENIED_ON_ARCH).map(always).collect();
+        let mut denied: Rules = DENIED
+            .into_iter()
+            .chain(DENIED_ON_ARCH)
+            .map(unconditional_rule)
+            .collect();
         denied.extend(other_process_rules().map_err(io::Error::other)?);
         denied.insert(
             libc::SYS_clone,
-            any_flag_rules(&NAMESPACES).map_err(io::Error::other)?,
+            any_flag_rules(&NAMESPACE_FLAGS).map_err(io::Error::other)?,
         );
         let sockets = if may.network.is_off() {
             Ok(Vec::new())
         } else {
-            other_families(&[libc::AF_INET, libc::AF_INET6])
+            other_family_rules(&[libc::AF_INET, libc::AF_INET6])
         };
         denied.insert(libc::SYS_socket, sockets.map_err(io::Error::other)?);
-        denied.insert(libc::SYS_socketpair, unbound_pairs().map_err(io::Error::other)?);
-        let mut unknown: Rules = UNKNOWN.into_iter().map(always).collect();
+        denied.insert(
+            libc::SYS_socketpair,
+            datagram_pair_rules().map_err(io::Error::other)?,
+        );
+        let mut unknown: Rules = ENOSYS_CALLS.into_iter().map(unconditional_rule).collect();
         if (ABI::V1..TRUNCATE_ABI).contains(&landlock) {
             denied.extend(truncation_rules().map_err(io::Error::other)?);
             // The flags of `openat2` are in memory, which a filter cannot inspect.
-            unknown.extend([always(libc::SYS_openat2)]);
+            unknown.extend([unconditional_rule(libc::SYS_openat2)]);
         }
         let mut filters = vec![(unknown, libc::ENOSYS), (denied, libc::EPERM)];
         if !may.attributes {
-            let mut unsupported: Rules = UNSUPPORTED.map(always).into();
+            let mut unsupported: Rules = XATTR_CALLS.map(unconditional_rule).into();
             unsupported.insert(libc::SYS_ioctl, set_flags_rules().map_err(io::Error::other)?);
             filters.push((unsupported, libc::ENOTSUP));
         }
-        Self::failing(filters)
+        Self::from_rule_sets(filters)
     }
 
     /// Builds the filters for a program in a [view](super::view), which may create sockets of the given families.
     pub(super) fn for_view(families: &[libc::c_int]) -> io::Result<Self> {
-        let reaches_out = |call: &libc::c_long| !LOCAL_TO_VIEW.contains(call);
+        let reaches_out = |call: &libc::c_long| !ALLOWED_IN_VIEW.contains(call);
         let mut denied: Rules = DENIED
             .into_iter()
             .chain(DENIED_ON_ARCH)
             .filter(reaches_out)
-            .map(always)
+            .map(unconditional_rule)
             .collect();
         denied.insert(
             libc::SYS_clone,
-            any_flag_rules(&NAMESPACES).map_err(io::Error::other)?,
+            any_flag_rules(&NAMESPACE_FLAGS).map_err(io::Error::other)?,
         );
         denied.insert(
             libc::SYS_socket,
-            other_families(families).map_err(io::Error::other)?,
+            other_family_rules(families).map_err(io::Error::other)?,
         );
         if !families.contains(&libc::AF_UNIX) {
-            denied.insert(libc::SYS_socketpair, unbound_pairs().map_err(io::Error::other)?);
+            denied.insert(
+                libc::SYS_socketpair,
+                datagram_pair_rules().map_err(io::Error::other)?,
+            );
         }
-        let unknown = UNKNOWN.into_iter().filter(reaches_out).map(always).collect();
-        Self::failing(vec![(unknown, libc::ENOSYS), (denied, libc::EPERM)])
+        let unknown = ENOSYS_CALLS
+            .into_iter()
+            .filter(reaches_out)
+            .map(unconditional_rule)
+            .collect();
+        Self::from_rule_sets(vec![(unknown, libc::ENOSYS), (denied, libc::EPERM)])
     }
 
     /// Compiles one filter per rule set. Each makes the matching calls fail with the set's error number.
-    fn failing(filters: Vec<(Rules, i32)>) -> io::Result<Self> {
+    fn from_rule_sets(filters: Vec<(Rules, i32)>) -> io::Result<Self> {
         let compiled = filters.into_iter().map(|(rules, errno)| compile(rules, errno));
         compiled.collect::<io::Result<_>>().map(Self)
     }
 
-    pub(super) fn starter(self) -> io::Result<Starter> {
+    pub(super) fn into_starter(self) -> io::Result<Starter> {
         Starter::new(self.0)
     }
 
@@ -227,11 +241,11 @@ impl SyscallFilter {
 /// Routes the given calls of this thread and its descendants to the returned listener. They are denied instead if the
 /// kernel does not support listeners, or if a container runtime has installed its own.
 pub(super) fn intercept(calls: impl Iterator<Item = libc::c_long>) -> io::Result<Option<OwnedFd>> {
-    let mut rules: Rules = calls.map(always).collect();
+    let mut rules: Rules = calls.map(unconditional_rule).collect();
     // Deny new listeners, because once this one is closed, a listener that the program installed could allow
     // the intercepted calls.
     let flag = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER;
-    let listening = condition(1, SeccompCmpOp::MaskedEq(flag), flag).and_then(|one| rule_of(vec![one]));
+    let listening = condition(1, SeccompCmpOp::MaskedEq(flag), flag).and_then(|one| new_rule(vec![one]));
     rules.insert(libc::SYS_seccomp, vec![listening.map_err(io::Error::other)?]);
     let denying = compile(rules, libc::EPERM)?;
     let denial = libc::SECCOMP_RET_ERRNO | libc::EPERM.cast_unsigned();
@@ -264,7 +278,7 @@ pub(super) fn intercept(calls: impl Iterator<Item = libc::c_long>) -> io::Result
     Ok(listener)
 }
 
-const fn always(call: libc::c_long) -> (i64, Vec<SeccompRule>) {
+const fn unconditional_rule(call: libc::c_long) -> (i64, Vec<SeccompRule>) {
     (call, Vec::new())
 }
 
@@ -295,7 +309,7 @@ fn with_x32_numbers(rules: Rules) -> Rules {
 fn any_flag_rules(flags: &[libc::c_int]) -> Result<Vec<SeccompRule>, String> {
     let rule = |flag: &libc::c_int| {
         let flag = u64::from(flag.cast_unsigned());
-        condition(0, SeccompCmpOp::MaskedEq(flag), flag).and_then(|one| rule_of(vec![one]))
+        condition(0, SeccompCmpOp::MaskedEq(flag), flag).and_then(|one| new_rule(vec![one]))
     };
     flags.iter().map(rule).collect()
 }
@@ -303,13 +317,13 @@ fn any_flag_rules(flags: &[libc::c_int]) -> Result<Vec<SeccompRule>, String> {
 /// Matches calls that change a process other than the caller. All these calls identify the caller by the
 /// ID 0.
 fn other_process_rules() -> Result<Rules, String> {
-    let other = |argument| condition(argument, SeccompCmpOp::Ne, 0).and_then(|one| rule_of(vec![one]));
+    let other = |argument| condition(argument, SeccompCmpOp::Ne, 0).and_then(|one| new_rule(vec![one]));
     let mut rules = BTreeMap::new();
     for call in CHANGE_PROCESS {
         rules.insert(call, vec![other(0)?]);
     }
     for (call, user) in CHANGE_PRIORITY {
-        let of_user = condition(0, SeccompCmpOp::Eq, user).and_then(|one| rule_of(vec![one]))?;
+        let of_user = condition(0, SeccompCmpOp::Eq, user).and_then(|one| new_rule(vec![one]))?;
         rules.insert(call, vec![other(1)?, of_user]);
     }
     Ok(rules)
@@ -324,7 +338,7 @@ fn truncation_rules() -> Result<Rules, String> {
     let opening = |argument| -> Result<Vec<SeccompRule>, String> {
         let rule = |mode: libc::c_int| {
             let flags = u64::from((libc::O_TRUNC | mode).cast_unsigned());
-            condition(argument, SeccompCmpOp::MaskedEq(mask), flags).and_then(|one| rule_of(vec![one]))
+            condition(argument, SeccompCmpOp::MaskedEq(mask), flags).and_then(|one| new_rule(vec![one]))
         };
         [libc::O_RDONLY, neither].into_iter().map(rule).collect()
     };
@@ -338,29 +352,29 @@ fn truncation_rules() -> Result<Rules, String> {
 
 /// Matches the creation of sockets of any family not in `allowed`. Unix sockets could reach services that
 /// would act for the program regardless of its permits.
-fn other_families(allowed: &[libc::c_int]) -> Result<Vec<SeccompRule>, String> {
+fn other_family_rules(allowed: &[libc::c_int]) -> Result<Vec<SeccompRule>, String> {
     let other_than = |family: &libc::c_int| condition(0, SeccompCmpOp::Ne, u64::from(family.cast_unsigned()));
-    Ok(vec![rule_of(
+    Ok(vec![new_rule(
         allowed.iter().map(other_than).collect::<Result<_, _>>()?,
     )?])
 }
 
 /// Matches socket pairs that can send to other sockets. A datagram pair can reach any Unix datagram socket by its path,
 /// and the kernel treats a raw pair as a datagram pair.
-fn unbound_pairs() -> Result<Vec<SeccompRule>, String> {
+fn datagram_pair_rules() -> Result<Vec<SeccompRule>, String> {
     let number = |value: libc::c_int| u64::from(value.cast_unsigned());
-    let of_kind = |kind| condition(1, SeccompCmpOp::MaskedEq(SOCKET_KIND), number(kind));
+    let of_kind = |kind| condition(1, SeccompCmpOp::MaskedEq(SOCKET_TYPE_MASK), number(kind));
     let conditions = [
         condition(0, SeccompCmpOp::Ne, number(libc::AF_UNIX))?,
         of_kind(libc::SOCK_DGRAM)?,
         of_kind(libc::SOCK_RAW)?,
     ];
-    conditions.into_iter().map(|one| rule_of(vec![one])).collect()
+    conditions.into_iter().map(|one| new_rule(vec![one])).collect()
 }
 
 /// Matches the `ioctl` requests in [`SET_FLAGS`].
 fn set_flags_rules() -> Result<Vec<SeccompRule>, String> {
-    let rule = |request| condition(1, SeccompCmpOp::Eq, request).and_then(|one| rule_of(vec![one]));
+    let rule = |request| condition(1, SeccompCmpOp::Eq, request).and_then(|one| new_rule(vec![one]));
     SET_FLAGS.into_iter().map(rule).collect()
 }
 
@@ -369,6 +383,6 @@ fn condition(argument: u8, operator: SeccompCmpOp, value: u64) -> Result<Seccomp
         .map_err(|error| error.to_string())
 }
 
-fn rule_of(conditions: Vec<SeccompCondition>) -> Result<SeccompRule, String> {
+fn new_rule(conditions: Vec<SeccompCondition>) -> Result<SeccompRule, String> {
     SeccompRule::new(conditions).map_err(|error| error.to_string())
 }

@@ -44,7 +44,7 @@ pub(super) const VIEW: &str = "view";
 
 /// The prefix of the program's variables in the launcher's environment. Without it, `LD_PRELOAD` would run a bundle's code in
 /// the launcher before it is isolated.
-const PREFIX: &str = "ANTHILL_LAUNCH_";
+const ENV_PREFIX: &str = "ANTHILL_LAUNCH_";
 
 /// The timeout for a launcher's reply.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -84,7 +84,7 @@ impl Launcher {
     }
 
     /// Makes the launcher create a network namespace and apply the filter.
-    pub(super) fn isolating(self) -> Self {
+    pub(super) fn with_network_namespace(self) -> Self {
         Self {
             isolates: true,
             ..self
@@ -92,7 +92,7 @@ impl Launcher {
     }
 
     /// Makes the launcher restrict reading to `readable` and the program's own statistics.
-    pub(super) fn narrowing(self, readable: Vec<PathBuf>) -> Self {
+    pub(super) fn with_readable_paths(self, readable: Vec<PathBuf>) -> Self {
         Self { readable, ..self }
     }
 
@@ -141,7 +141,7 @@ impl Launcher {
         let (ours, theirs) = UnixStream::pair()?;
         let path = program.get_program();
         let variables = program.get_envs().filter_map(|(name, value)| {
-            let mut prefixed = OsString::from(PREFIX);
+            let mut prefixed = OsString::from(ENV_PREFIX);
             prefixed.push(name);
             Some((prefixed, value?))
         });
@@ -192,7 +192,9 @@ pub(super) fn launch(arguments: &[OsString], channel: &UnixStream) -> io::Result
     };
     let listener = (isolates == "true").then(isolate).transpose();
     let listener = listener.map_err(namespace::isolation_error)?;
-    let _kept_open = (count > 0).then(|| own_process::narrow(readable)).transpose()?;
+    let _kept_open = (count > 0)
+        .then(|| own_process::restrict_reads(readable))
+        .transpose()?;
     let mut command = prepare(program, listener, channel)?;
     retry_while_busy(|| Err(command.exec()))
 }
@@ -215,7 +217,7 @@ pub(super) fn prepare(
         reason = "a launcher has no configuration, and only passes these on"
     )]
     let variables = std::env::vars_os().filter_map(|(name, value)| {
-        let name = name.as_bytes().strip_prefix(PREFIX.as_bytes())?;
+        let name = name.as_bytes().strip_prefix(ENV_PREFIX.as_bytes())?;
         Some((OsStr::from_bytes(name).to_owned(), value))
     });
     let mut command = Command::new(path);

@@ -32,7 +32,7 @@ pub(super) fn is_needed_by(executable: &Path) -> bool {
 ///
 /// The returned descriptors must stay open across `exec`. Otherwise the kernel may evict these `/proc` inodes
 /// and create new ones that no rule covers.
-pub(super) fn narrow(places: &[OsString]) -> io::Result<Vec<OwnedFd>> {
+pub(super) fn restrict_reads(places: &[OsString]) -> io::Result<Vec<OwnedFd>> {
     let open = |name: &&str| rustix::fs::open(format!("/proc/self/{name}"), OFlags::PATH, Mode::empty());
     let files: Vec<OwnedFd> = FILES.iter().flat_map(open).collect();
     let restrict = || -> Result<RulesetStatus, RulesetError> {

@@ -89,15 +89,15 @@ pub(super) fn external_paths(programs: &Path) -> Vec<PathBuf> {
     );
     let go = fs::canonicalize(programs.join("go"))
         .ok()
-        .and_then(|go| root_of(go.parent()?));
+        .and_then(|go| prefix_for_bin(go.parent()?));
     needed.extend(go.filter(|root| root.join("pkg/tool").is_dir()));
     needed
 }
 
 /// Returns the canonical installation prefixes of an executable: its virtual environment and its interpreter's
 /// installation. Installations in `/usr` are omitted, because they are always readable.
-pub(super) fn roots(executable: &Path, home: Option<&Path>) -> Vec<PathBuf> {
-    let environment = executable.parent().and_then(root_of);
+pub(super) fn install_prefixes(executable: &Path, home: Option<&Path>) -> Vec<PathBuf> {
+    let environment = executable.parent().and_then(prefix_for_bin);
     let environment = environment.filter(|root| is_environment(root));
     let mut interpreters = vec![executable.to_owned()];
     if let Some(root) = &environment {
@@ -110,7 +110,8 @@ pub(super) fn roots(executable: &Path, home: Option<&Path>) -> Vec<PathBuf> {
     }
     let installations = interpreters.iter().filter_map(|interpreter| {
         let real = fs::canonicalize(interpreter).ok()?;
-        let root = (is_interpreter(&real) && !real.starts_with("/usr")).then(|| root_of(real.parent()?));
+        let root =
+            (is_interpreter(&real) && !real.starts_with("/usr")).then(|| prefix_for_bin(real.parent()?));
         root.flatten()
     });
     let mut roots: Vec<PathBuf> = environment.iter().cloned().chain(installations).collect();
@@ -139,7 +140,7 @@ pub(super) fn required_paths(root: &Path) -> Vec<PathBuf> {
 }
 
 /// Returns the Java and Python settings that distributions store in `etc` under versioned names.
-pub(super) fn settings(etc: &Path) -> Vec<PathBuf> {
+pub(super) fn settings_paths(etc: &Path) -> Vec<PathBuf> {
     let of_runtime = |path: &PathBuf| {
         ["java", "python3."]
             .iter()
@@ -179,7 +180,7 @@ pub(super) fn is_private(folder: &Path, home: Option<&Path>) -> bool {
 }
 
 /// Returns the canonical parent of `programs` if that directory is named `bin`.
-fn root_of(programs: &Path) -> Option<PathBuf> {
+fn prefix_for_bin(programs: &Path) -> Option<PathBuf> {
     let programs = fs::canonicalize(programs)
         .ok()
         .filter(|real| real.ends_with("bin"))?;

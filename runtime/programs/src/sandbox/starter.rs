@@ -14,7 +14,7 @@ use seccompiler::BpfProgram;
 const STACK_BYTES: usize = 256 * 1024;
 
 /// Maximum number of programs queued for a thread. Further ones block until there is capacity.
-const QUEUE: usize = 64;
+const QUEUE_MAX: usize = 64;
 
 type Work = Box<dyn FnOnce() + Send>;
 
@@ -27,7 +27,7 @@ pub(super) struct Starter {
 impl Starter {
     /// Starts the thread and loads `filters` in order.
     pub(super) fn new(filters: Vec<BpfProgram>) -> io::Result<Self> {
-        let (queue, coming) = sync_channel::<Work>(QUEUE);
+        let (queue, coming) = sync_channel::<Work>(QUEUE_MAX);
         let (ready, readiness) = sync_channel(1);
         let starter = thread::Builder::new().name("starter".to_owned());
         starter.spawn(move || {

@@ -16,7 +16,7 @@ fn nested_paths_need_no_rule() {
     std::os::unix::fs::symlink("a/b", root.join("link")).expect("a link");
     let places = ["link", "d", "a/b/c", "a-b", "a", "missing"].map(|place| root.join(place));
     let expected = ["a", "a-b", "d"].map(|place| root.join(place));
-    assert_eq!(outermost(places.into_iter()), expected);
+    assert_eq!(outermost_paths(places.into_iter()), expected);
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn filter_blocks_truncation_on_old_landlock() {
         let mut command = Command::new(&python);
         let script = format!("import os, sys\nfile = sys.argv[1]\n{call}");
         command.args(["-c", &script]).arg(&file).stderr(Stdio::null());
-        let starter = SyscallFilter::new(&Permits::default(), landlock).and_then(SyscallFilter::starter);
+        let starter = SyscallFilter::new(&Permits::default(), landlock).and_then(SyscallFilter::into_starter);
         let starter = starter.expect("a thread");
         let (answer, answered) = sync_channel(1);
         starter.run(Box::new(move || drop(answer.send(command.status()))));

@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
 use super::launcher::{Launcher, unsupported};
-use super::{ProgramPaths, Sandbox, Spawner, has_host_list, inherited, outermost, runtimes};
-use crate::PRIVATE;
+use super::{ProgramPaths, Sandbox, Spawner, ancestor_files, has_host_list, outermost_paths, runtimes};
+use crate::PRIVATE_DIR;
 
 pub(super) mod init;
 mod mounts;
@@ -35,7 +35,7 @@ const DEVICES: [&str; 6] = [
 
 /// Toolchains and dependencies that are installed outside a project. Each entry has the project's manifest, the
 /// variable that names the directory, its default under the home directory, and the subpaths that hold no credentials.
-const STORES: [(&str, &str, &str, &[&str]); 5] = [
+const DEPENDENCY_STORES: [(&str, &str, &str, &[&str]); 5] = [
     (
         "Cargo.toml",
         "RUSTUP_HOME",
@@ -87,8 +87,8 @@ impl Sandbox {
         variable: impl Fn(&str) -> Option<PathBuf>,
     ) -> io::Result<Spawner> {
         self.enforcement(may).check(may.strict)?;
-        let (mut named, executables) = self.readable(view, may, paths, command, variable);
-        let mut read = outermost(named.iter().cloned());
+        let (mut named, executables) = self.readable_paths(view, may, paths, command, variable);
+        let mut read = outermost_paths(named.iter().cloned());
         read.retain(|path| !path.starts_with(&view.path) && !path.starts_with(&self.hidden));
         let is_read = |path: &Path| read.iter().any(|place| path.starts_with(place));
         let is_free =
@@ -108,7 +108,7 @@ impl Sandbox {
             .into_iter()
             .enumerate()
         {
-            let source = view.state.join(PRIVATE).join(index.to_string());
+            let source = view.state.join(PRIVATE_DIR).join(index.to_string());
             fs::create_dir_all(&source)?;
             // An earlier command may have removed this directory's permissions.
             fs::set_permissions(
@@ -153,7 +153,7 @@ impl Sandbox {
 
     /// Returns two lists: the paths that a program in a view may read, with symlinks unresolved, and the
     /// program's executables and interpreters.
-    fn readable(
+    fn readable_paths(
         &self,
         view: &SandboxView,
         may: &Permits,
@@ -168,7 +168,7 @@ impl Sandbox {
         if view.path != view.files {
             let environments = runtimes::entries(&view.path).filter(|root| runtimes::is_environment(root));
             executables.extend(environments.map(|root| root.join("bin/python")));
-            named.extend(inherited(&view.path));
+            named.extend(ancestor_files(&view.path));
             // Skip directories inside the project, whose symlinks could lead anywhere.
             for (folder, needs) in self
                 .linked
@@ -177,7 +177,7 @@ impl Sandbox {
             {
                 named.extend_from_slice(needs.get_or_init(|| runtimes::external_paths(folder)));
             }
-            named.extend(self.stores(&view.path, command, &variable));
+            named.extend(self.expose_dependency_stores(&view.path, command, &variable));
         }
         named.extend(
             self.grants(
@@ -195,14 +195,14 @@ impl Sandbox {
 
     /// Returns the readable parts of the `DEPENDENCY_STORES` that a project uses, and points the command at
     /// them.
-    fn stores(
+    fn expose_dependency_stores(
         &self,
         project: &Path,
         command: &mut Command,
         variable: impl Fn(&str) -> Option<PathBuf>,
     ) -> Vec<PathBuf> {
         let mut read = Vec::new();
-        for (_, name, default, parts) in STORES
+        for (_, name, default, parts) in DEPENDENCY_STORES
             .iter()
             .filter(|(manifest, ..)| project.join(manifest).exists())
         {

@@ -6,7 +6,7 @@ use super::*;
 fn scratch_folders_are_private_and_removed_on_drop() {
     let root = tempfile::tempdir().expect("a folder");
     let scratches = Arc::new(ScratchPool::new(root.path().to_owned()));
-    let make = || scratches.make().expect("a folder");
+    let make = || scratches.create().expect("a folder");
     let first = make();
     let second = make();
     let place = |scratch: &ProgramScratchDir| scratch.path().to_owned();
@@ -52,7 +52,7 @@ fn locked_folders_are_unlocked_and_no_link_is_followed() {
     for (folder, locked) in folders.iter().zip([0o555, 0o300, 0]) {
         set(folder, locked);
     }
-    unlock(CWD, root.path().as_os_str());
+    restore_permissions(CWD, root.path().as_os_str());
     assert_eq!(folders.each_ref().map(|folder| mode(folder)), [0o700; 3]);
     assert_eq!(mode(outside.path()), 0o500);
 }

@@ -307,7 +307,7 @@ fn python() -> Option<PathBuf> {
 }
 
 /// Everything that a program says, and how it ends.
-async fn run(program: &Program) -> (String, Exit) {
+async fn run(program: &Program) -> (String, ProgramExit) {
     let mut started = start(program);
     let mut said = String::new();
     loop {
@@ -594,7 +594,7 @@ async fn data_directory_is_unreadable_inside_a_readable_parent() {
     fs::write(tools.path().join("anthill/open"), "open").expect("a file");
     let path = format!("{}:/usr/bin:/bin", tools.path().display());
     let environment = [("PATH".to_owned(), path.into())].into();
-    let host = ProgramHost::new(data.join("programs"), environment).hiding(data);
+    let host = ProgramHost::new(data.join("programs"), environment).with_hidden_dir(data);
     let script = format!("cd {}/anthill && cat data/key; cat open", tools.path().display());
     // It stays closed to a program that may read what lies above it, or names a file in it.
     for read in [None, Some("anthill"), Some("anthill/data/key")] {

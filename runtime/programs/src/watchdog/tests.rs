@@ -90,7 +90,7 @@ fn process_with_non_utf8_name_is_listed() {
         .stdin(std::process::Stdio::piped());
     let mut child = command.spawn().expect("it can be started");
     let id = child.id().cast_signed();
-    let is_seen = processes().iter().any(|process| process.id == id);
+    let is_seen = list_processes().iter().any(|process| process.id == id);
     child.kill().expect("it waits for a line");
     child.wait().expect("it has ended");
     assert!(is_seen);
@@ -107,7 +107,7 @@ fn leftovers_are_found_by_marker_or_previous_scan() {
         let command = command.arg("30").env(crate::reaper::MARK, mark);
         command.spawn().expect("it can be started")
     });
-    let processes = processes();
+    let processes = list_processes();
     let [_, seen, reused, _] = children.each_ref().map(|child| {
         let is_it = |process: &&ProcessStat| process.id == child.id().cast_signed();
         processes.iter().find(is_it).expect("it lives").identity()
@@ -125,8 +125,8 @@ fn leftovers_are_found_by_marker_or_previous_scan() {
         seen: Mutex::new(BTreeSet::from([seen, (reused.0, reused.1 + 1)])),
         foreign: Mutex::default(),
     };
-    let suspects = suspects(&processes);
-    let killed = kill_leftovers(&program, &suspects, &marks(&suspects));
+    let suspects = leftover_candidates(&processes);
+    let killed = kill_leftovers(&program, &suspects, &read_marks(&suspects));
     let mut ends = children.each_mut().map(|child| {
         // The end of those that were killed comes first: a second signal changes nothing.
         let _ = kill_process(Pid::from_child(child), Signal::TERM);

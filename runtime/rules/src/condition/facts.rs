@@ -24,33 +24,34 @@ pub(super) const VARIABLES: [&str; 10] = [
 ];
 
 /// The fields of `spent`, in the order of their values.
-pub(super) const SPENT: [&str; 6] = ["usd", "tokens_in", "tokens_out", "tool_calls", "steps", "writes"];
+pub(super) const SPENT_FIELDS: [&str; 6] =
+    ["usd", "tokens_in", "tokens_out", "tool_calls", "steps", "writes"];
 
-type Boxed<'a> = Box<dyn Val + 'a>;
+type BoxedVal<'a> = Box<dyn Val + 'a>;
 
 /// The values of the variables for one call. Strings are borrowed.
-pub(crate) struct Variables<'a>([Boxed<'a>; VARIABLES.len()]);
+pub(crate) struct Variables<'a>([BoxedVal<'a>; VARIABLES.len()]);
 
 impl<'a> Variables<'a> {
     pub(crate) fn from_facts(facts: &CallFacts<'a>) -> Self {
-        let text = |text: &'a str| Box::new(CelString::from(text)) as Boxed<'a>;
-        let flag = |flag| Box::new(CelBool::from(flag)) as Boxed<'a>;
-        let spent: [Boxed<'a>; SPENT.len()] = [
+        let text = |text: &'a str| Box::new(CelString::from(text)) as BoxedVal<'a>;
+        let flag = |flag| Box::new(CelBool::from(flag)) as BoxedVal<'a>;
+        let spent: [BoxedVal<'a>; SPENT_FIELDS.len()] = [
             Box::new(CelDouble::from(facts.spent.usd_micro as f64 / 1e6)),
-            count(facts.spent.tokens_in),
-            count(facts.spent.tokens_out),
-            count(facts.spent.tool_calls),
-            count(facts.spent.steps),
-            count(facts.writes),
+            count_value(facts.spent.tokens_in),
+            count_value(facts.spent.tokens_out),
+            count_value(facts.spent.tool_calls),
+            count_value(facts.spent.steps),
+            count_value(facts.writes),
         ];
         Self([
-            json(facts.args),
+            json_to_cel(facts.args),
             text(facts.tool),
             text(facts.effect.as_str()),
             text(facts.tenant.as_str()),
             text(facts.bundle),
             text(facts.role),
-            map(SPENT.into_iter().zip(spent)),
+            map_value(SPENT_FIELDS.into_iter().zip(spent)),
             flag(facts.is_untrusted),
             flag(facts.is_draft),
             flag(facts.is_undo),
@@ -64,30 +65,34 @@ impl<'a> Variables<'a> {
 }
 
 /// Converts a count to a CEL `int` if it fits, because that is the type of a literal such as `1`.
-fn count<'a>(count: u64) -> Boxed<'a> {
+fn count_value<'a>(count: u64) -> BoxedVal<'a> {
     match i64::try_from(count) {
         Ok(count) => Box::new(CelInt::from(count)),
         Err(_) => Box::new(CelUInt::from(count)),
     }
 }
 
-fn map<'a>(entries: impl Iterator<Item = (&'a str, Boxed<'a>)>) -> Boxed<'a> {
+fn map_value<'a>(entries: impl Iterator<Item = (&'a str, BoxedVal<'a>)>) -> BoxedVal<'a> {
     let entries = entries.map(|(key, value)| (CelMapKey::from(key), value));
     Box::new(CelMap::from(entries.collect::<HashMap<_, _>>()))
 }
 
-fn json(value: &Value) -> Boxed<'_> {
+fn json_to_cel(value: &Value) -> BoxedVal<'_> {
     match value {
         Value::Null => Box::new(CelNull),
         Value::Bool(flag) => Box::new(CelBool::from(*flag)),
         Value::Number(number) => match (number.as_u64(), number.as_i64()) {
-            (Some(unsigned), _) => count(unsigned),
+            (Some(unsigned), _) => count_value(unsigned),
             (None, Some(negative)) => Box::new(CelInt::from(negative)),
             // Ordering a NaN always fails, which denies the call.
             (None, None) => Box::new(CelDouble::from(number.as_f64().unwrap_or(f64::NAN))),
         },
         Value::String(text) => Box::new(CelString::from(text.as_str())),
-        Value::Array(items) => Box::new(CelList::from(items.iter().map(json).collect::<Vec<_>>())),
-        Value::Object(fields) => map(fields.iter().map(|(key, value)| (key.as_str(), json(value)))),
+        Value::Array(items) => Box::new(CelList::from(items.iter().map(json_to_cel).collect::<Vec<_>>())),
+        Value::Object(fields) => map_value(
+            fields
+                .iter()
+                .map(|(key, value)| (key.as_str(), json_to_cel(value))),
+        ),
     }
 }

@@ -33,16 +33,16 @@ pub(super) const COMPARISONS: [(&str, &str, Function); 7] = [
     (operators::NOT_EQUALS, "@ne", |args| {
         equal(&*args[0], &*args[1]).map(|is_equal| boolean(!is_equal))
     }),
-    (operators::LESS, "@lt", |args| order(&args, Ordering::is_lt)),
+    (operators::LESS, "@lt", |args| compare(&args, Ordering::is_lt)),
     (operators::LESS_EQUALS, "@le", |args| {
-        order(&args, Ordering::is_le)
+        compare(&args, Ordering::is_le)
     }),
-    (operators::GREATER, "@gt", |args| order(&args, Ordering::is_gt)),
+    (operators::GREATER, "@gt", |args| compare(&args, Ordering::is_gt)),
     (operators::GREATER_EQUALS, "@ge", |args| {
-        order(&args, Ordering::is_ge)
+        compare(&args, Ordering::is_ge)
     }),
     (operators::IN, "@member", |args| {
-        member(&*args[0], &*args[1]).map(boolean)
+        is_member(&*args[0], &*args[1]).map(boolean)
     }),
 ];
 
@@ -63,7 +63,7 @@ thread_local! {
     static STEPS_LEFT: Cell<usize> = const { Cell::new(0) };
 }
 
-type Outcome<'b, 'v> = Result<CowVal<'b, 'v>, ExecutionError>;
+type CelResult<'b, 'v> = Result<CowVal<'b, 'v>, ExecutionError>;
 
 /// The steps that remain for the rules of one file.
 pub(crate) struct Fuel(usize);
@@ -98,7 +98,7 @@ pub(super) struct Pattern {
 
 impl Pattern {
     /// Returns the pattern's source if it has a character class that is ASCII in other CEL engines but Unicode here.
-    pub(super) fn with_unicode_class(&self) -> Option<&str> {
+    pub(super) fn source_if_unicode_class(&self) -> Option<&str> {
         let source = self.regex.as_str();
         let has_class = source
             .replace(r"\\", "")
@@ -189,7 +189,7 @@ fn failure(message: impl Into<String>) -> ExecutionError {
     ExecutionError::InternalError(message.into())
 }
 
-fn mismatch(left: &dyn Val, right: &dyn Val) -> ExecutionError {
+fn type_mismatch(left: &dyn Val, right: &dyn Val) -> ExecutionError {
     let left = left.get_type().name();
     let right = right.get_type().name();
     failure(format!("cannot compare {left} with {right}"))
@@ -223,12 +223,12 @@ pub(super) fn charge_for_value(value: &dyn Val) -> Result<(), ExecutionError> {
     Ok(())
 }
 
-fn meter_use<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> Outcome<'b, 'v> {
+fn meter_use<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> CelResult<'b, 'v> {
     charge_for_value(&*args[0])?;
     Ok(args.swap_remove(0))
 }
 
-fn meter_loop<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Outcome<'b, 'v> {
+fn meter_loop<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> CelResult<'b, 'v> {
     let number = |number: &CelInt| usize::try_from(*number.inner()).unwrap_or(usize::MAX);
     let is_range = args[0].as_iterable().is_some();
     let items = args[0].as_sizer().filter(|_| is_range);
@@ -238,7 +238,7 @@ fn meter_loop<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Outcome<'b, 'v> {
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "the signature of every overload")]
-fn matches<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Outcome<'b, 'v> {
+fn matches<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> CelResult<'b, 'v> {
     let Some((text, pattern)) = args[0]
         .downcast_ref::<CelString>()
         .zip(args[1].downcast_ref::<Pattern>())
@@ -251,7 +251,7 @@ fn matches<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Outcome<'b, 'v> {
 }
 
 /// Returns the kind of a value, with all numeric types as one kind.
-fn family(value: &dyn Val) -> Kind {
+fn comparison_kind(value: &dyn Val) -> Kind {
     match value.get_type().kind() {
         Kind::Int | Kind::UInt => Kind::Double,
         other => other,
@@ -259,23 +259,25 @@ fn family(value: &dyn Val) -> Kind {
 }
 
 fn are_comparable(left: &dyn Val, right: &dyn Val) -> bool {
-    let families = [family(left), family(right)];
+    let families = [comparison_kind(left), comparison_kind(right)];
     families[0] == families[1] || families.contains(&Kind::NullType)
 }
 
 fn equal(left: &dyn Val, right: &dyn Val) -> Result<bool, ExecutionError> {
     if !are_comparable(left, right) {
-        return Err(mismatch(left, right));
+        return Err(type_mismatch(left, right));
     }
     charge_for_value(right)?;
     Ok(left.equals(right))
 }
 
-fn order<'b, 'v>(args: &[CowVal<'b, 'v>], accepts: fn(Ordering) -> bool) -> Outcome<'b, 'v> {
+fn compare<'b, 'v>(args: &[CowVal<'b, 'v>], accepts: fn(Ordering) -> bool) -> CelResult<'b, 'v> {
     let left = &*args[0];
     let right = &*args[1];
-    let ordered = left.as_comparer().filter(|_| family(left) == family(right));
-    let ordered = ordered.ok_or_else(|| mismatch(left, right))?;
+    let ordered = left
+        .as_comparer()
+        .filter(|_| comparison_kind(left) == comparison_kind(right));
+    let ordered = ordered.ok_or_else(|| type_mismatch(left, right))?;
     for side in [left, right] {
         charge_for_value(side)?;
         // Reject numeric strings, because "100" sorts before "50".
@@ -289,7 +291,7 @@ fn order<'b, 'v>(args: &[CowVal<'b, 'v>], accepts: fn(Ordering) -> bool) -> Outc
     ordered.compare(right).map(|ordering| boolean(accepts(ordering)))
 }
 
-fn member(item: &dyn Val, collection: &dyn Val) -> Result<bool, ExecutionError> {
+fn is_member(item: &dyn Val, collection: &dyn Val) -> Result<bool, ExecutionError> {
     if let Some(list) = collection.downcast_ref::<CelList>() {
         charge(list.inner().len())?;
         let mut foreign = None;
@@ -300,7 +302,7 @@ fn member(item: &dyn Val, collection: &dyn Val) -> Result<bool, ExecutionError> 
                 return Ok(true);
             }
         }
-        return foreign.map_or(Ok(false), |foreign| Err(mismatch(item, foreign)));
+        return foreign.map_or(Ok(false), |foreign| Err(type_mismatch(item, foreign)));
     }
     let Some((map, keys)) = collection.downcast_ref::<CelMap>().zip(collection.as_container()) else {
         let found = collection.get_type().name();
@@ -312,5 +314,5 @@ fn member(item: &dyn Val, collection: &dyn Val) -> Result<bool, ExecutionError> 
     }
     charge(map.inner().len())?;
     let foreign = map.inner().keys().find(|key| !are_comparable(item, key.inner()));
-    foreign.map_or(Ok(false), |key| Err(mismatch(item, key.inner())))
+    foreign.map_or(Ok(false), |key| Err(type_mismatch(item, key.inner())))
 }

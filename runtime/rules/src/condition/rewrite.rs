@@ -9,14 +9,14 @@ use anthill_contracts::ports::tool::EffectClass;
 use cel::IdedExpr;
 use cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, LiteralValue, SelectExpr, operators};
 
-use super::facts::{SPENT, VARIABLES};
+use super::facts::{SPENT_FIELDS, VARIABLES};
 use super::functions::{BYTES_PER_STEP, COMPARISONS, LOOP, MATCHES, Pattern, USE};
 
 /// Maximum depth of a rewritten expression. An unoptimized interpreter takes about 40 KiB of stack for each level.
 pub(super) const DEPTH_MAX: u16 = 24;
 
 /// The prefix of the variables that hold compiled patterns, followed by an index.
-pub(super) const PATTERN: &str = "@pattern";
+pub(super) const PATTERN_PREFIX: &str = "@pattern";
 
 /// Type names, as in `type(args.id) == string`.
 const TYPES: [&str; 10] = [
@@ -76,7 +76,7 @@ impl<'a> Rewriter<'a> {
 
     fn visit(&mut self, node: &mut IdedExpr) -> Result<(), String> {
         if self.depth >= DEPTH_MAX {
-            return Err(too_deep());
+            return Err(too_deep_message());
         }
         self.depth += 1;
         self.steps += 1;
@@ -84,15 +84,18 @@ impl<'a> Rewriter<'a> {
             Expr::Literal(LiteralValue::String(text)) => self.steps += text.inner().len() / BYTES_PER_STEP,
             Expr::Literal(_) => {}
             Expr::Ident(name) => self.check_variable(name)?,
-            Expr::Select(select) => node.expr = self.select(mem::take(select))?,
-            Expr::Call(call) => self.call(call)?,
-            Expr::Comprehension(comprehension) => self.comprehension(comprehension)?,
-            Expr::List(list) => list.elements.iter_mut().try_for_each(|item| self.operand(item))?,
+            Expr::Select(select) => node.expr = self.visit_select(mem::take(select))?,
+            Expr::Call(call) => self.visit_call(call)?,
+            Expr::Comprehension(comprehension) => self.visit_comprehension(comprehension)?,
+            Expr::List(list) => list
+                .elements
+                .iter_mut()
+                .try_for_each(|item| self.visit_operand(item))?,
             Expr::Map(map) => {
                 for entry in &mut map.entries {
                     if let EntryExpr::MapEntry(entry) = &mut entry.expr {
-                        self.operand(&mut entry.key)?;
-                        self.operand(&mut entry.value)?;
+                        self.visit_operand(&mut entry.key)?;
+                        self.visit_operand(&mut entry.value)?;
                     }
                 }
             }
@@ -105,7 +108,7 @@ impl<'a> Rewriter<'a> {
     }
 
     /// Visits a node whose value is copied or scanned.
-    fn operand(&mut self, node: &mut IdedExpr) -> Result<(), String> {
+    fn visit_operand(&mut self, node: &mut IdedExpr) -> Result<(), String> {
         // The elements of a literal are already charged for. An accumulator (`@result`) stays unwrapped,
         // because only then does the interpreter append to it in place.
         let is_paid = match &node.expr {
@@ -159,12 +162,12 @@ impl<'a> Rewriter<'a> {
         Ok(())
     }
 
-    fn select(&mut self, mut select: SelectExpr) -> Result<Expr, String> {
+    fn visit_select(&mut self, mut select: SelectExpr) -> Result<Expr, String> {
         let is_spent =
             matches!(&select.operand.expr, Expr::Ident(name) if name == "spent" && !self.is_bound(name));
-        if is_spent && !SPENT.contains(&select.field.as_str()) {
+        if is_spent && !SPENT_FIELDS.contains(&select.field.as_str()) {
             let field = select.field;
-            let known = SPENT.join(", ");
+            let known = SPENT_FIELDS.join(", ");
             return Err(format!("unknown field `spent.{field}`; use one of {known}"));
         }
         self.visit(&mut select.operand)?;
@@ -178,10 +181,10 @@ impl<'a> Rewriter<'a> {
         Ok(call(operators::INDEX, vec![*select.operand, key]))
     }
 
-    fn call(&mut self, call: &mut CallExpr) -> Result<(), String> {
+    fn visit_call(&mut self, call: &mut CallExpr) -> Result<(), String> {
         let name = call.func_name.as_str();
         if name == "matches" {
-            return self.matches(call);
+            return self.visit_matches(call);
         }
         let strict = COMPARISONS.iter().find(|(operator, ..)| *operator == name);
         let has_plain_key = matches!(
@@ -213,10 +216,10 @@ impl<'a> Rewriter<'a> {
             ));
         }
         let mut operands = call.target.as_deref_mut().into_iter().chain(&mut call.args);
-        operands.try_for_each(|operand| self.operand(operand))
+        operands.try_for_each(|operand| self.visit_operand(operand))
     }
 
-    fn matches(&mut self, call: &mut CallExpr) -> Result<(), String> {
+    fn visit_matches(&mut self, call: &mut CallExpr) -> Result<(), String> {
         if let Some(target) = call.target.take() {
             call.args.insert(0, *target);
         }
@@ -229,7 +232,7 @@ impl<'a> Rewriter<'a> {
         };
         let left = self.patterns_left.checked_sub(1);
         *self.patterns_left = left.ok_or("the file has too many patterns; combine some with `|`")?;
-        let name = format!("{PATTERN}{}", self.patterns.len());
+        let name = format!("{PATTERN_PREFIX}{}", self.patterns.len());
         self.patterns.push(Pattern::compile(source.inner())?);
         pattern.expr = Expr::Ident(name);
         MATCHES.clone_into(&mut call.func_name);
@@ -238,7 +241,7 @@ impl<'a> Rewriter<'a> {
 
     /// Meters a comprehension. Its initial value, loop condition and result come from the parser's macros, and have a
     /// constant cost.
-    fn comprehension(&mut self, comprehension: &mut ComprehensionExpr) -> Result<(), String> {
+    fn visit_comprehension(&mut self, comprehension: &mut ComprehensionExpr) -> Result<(), String> {
         self.visit_wrapped(&mut comprehension.iter_range)?;
         let outer = self.bound.len();
         let before = self.steps;
@@ -255,7 +258,7 @@ impl<'a> Rewriter<'a> {
 }
 
 /// Returns the problem and remedy for an expression beyond [`DEPTH_MAX`].
-pub(super) fn too_deep() -> String {
+pub(super) fn too_deep_message() -> String {
     "`when` is nested too deeply; split the rule".to_owned()
 }
 

@@ -13,7 +13,7 @@ use super::facts::Variables;
 use super::functions::{COMPARISONS, USE, charge_for_value};
 
 /// Returns whether a rewritten expression is true, or `None` if it needs the interpreter.
-pub(super) fn holds<'a>(node: &'a IdedExpr, variables: &'a Variables<'a>) -> Option<bool> {
+pub(super) fn try_evaluate<'a>(node: &'a IdedExpr, variables: &'a Variables<'a>) -> Option<bool> {
     let Expr::Call(CallExpr {
         func_name,
         target,
@@ -25,12 +25,12 @@ pub(super) fn holds<'a>(node: &'a IdedExpr, variables: &'a Variables<'a>) -> Opt
     let text = |node| Some(value(node, variables)?.downcast_ref::<CelString>()?.inner());
     match (func_name.as_str(), target, args.as_slice()) {
         (operators::LOGICAL_AND, None, [left, right]) => {
-            Some(holds(left, variables)? && holds(right, variables)?)
+            Some(try_evaluate(left, variables)? && try_evaluate(right, variables)?)
         }
         (operators::LOGICAL_OR, None, [left, right]) => {
-            Some(holds(left, variables)? || holds(right, variables)?)
+            Some(try_evaluate(left, variables)? || try_evaluate(right, variables)?)
         }
-        (operators::LOGICAL_NOT, None, [inner]) => Some(!holds(inner, variables)?),
+        (operators::LOGICAL_NOT, None, [inner]) => Some(!try_evaluate(inner, variables)?),
         (operators::INDEX, ..) => as_bool(value(node, variables)?),
         ("startsWith", Some(whole), [part]) => Some(text(whole)?.starts_with(text(part)?)),
         ("endsWith", Some(whole), [part]) => Some(text(whole)?.ends_with(text(part)?)),

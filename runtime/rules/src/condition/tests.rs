@@ -8,20 +8,20 @@ use proptest::prelude::*;
 use serde_json::{Value as Json, json};
 
 use super::*;
-use crate::case::Case;
+use crate::case::PolicyCase;
 
 fn compile(source: &str) -> Result<CelCondition, String> {
     CelCondition::compile(source, &mut 4)
 }
 
 fn evaluate(source: &str, args: Json) -> Result<bool, String> {
-    let mut case: Case = toml::from_str(
+    let mut case: PolicyCase = toml::from_str(
         "tool = 'refund'\nrole = 'clerk'\nbundle = 'shop'\ntenant = 'acme'\nuntrusted = true\n\
          spent = { usd = 1.5, tokens_in = 2, tokens_out = 3, tool_calls = 4, steps = 5, writes = 6 }",
     )
     .expect("a valid case");
     case.args = args;
-    compile(source)?.holds(&Variables::from_facts(&case.facts()), &mut Fuel::full())
+    compile(source)?.evaluate(&Variables::from_facts(&case.facts()), &mut Fuel::full())
 }
 
 #[track_caller]
@@ -154,7 +154,7 @@ fn nesting_cannot_overflow_the_stack() {
             let longest = nested((BYTES_MAX - 6) / (open.len() + close.len()));
             assert_eq!(
                 compile(&longest).err(),
-                Some(rewrite::too_deep()),
+                Some(rewrite::too_deep_message()),
                 "{open}{close}"
             );
             let deepest = (1..30).map(nested).rfind(|source| compile(source).is_ok());
@@ -193,8 +193,8 @@ fn a_panic_of_the_interpreter_is_an_error() {
         expression: IdedExpr::default(),
         patterns: Vec::new(),
     };
-    let result = condition.holds(
-        &Variables::from_facts(&Case::default().facts()),
+    let result = condition.evaluate(
+        &Variables::from_facts(&PolicyCase::default().facts()),
         &mut Fuel::full(),
     );
     assert_eq!(result, Err("the CEL interpreter panicked".to_owned()));
@@ -202,9 +202,9 @@ fn a_panic_of_the_interpreter_is_an_error() {
 
 #[test]
 fn fast_path_agrees_with_the_interpreter() {
-    let case = Case {
+    let case = PolicyCase {
         args: json!({ "n": 2, "x": 2.5, "s": "abc", "t": "80", "b": true, "z": null, "l": [2, "abc"], "m": { "n": 1 } }),
-        ..Case::default()
+        ..PolicyCase::default()
     };
     let facts = case.facts();
     let variables = Variables::from_facts(&facts);
@@ -221,7 +221,7 @@ fn fast_path_agrees_with_the_interpreter() {
             let condition = compile(&source).expect(&source);
             let expected = Fuel::full().burn(|| condition.interpret(&variables));
             let quick = Fuel::full()
-                .burn(|| shortcut::holds(&condition.expression, &variables).ok_or_else(String::new));
+                .burn(|| shortcut::try_evaluate(&condition.expression, &variables).ok_or_else(String::new));
             if quick.is_ok() {
                 assert_eq!(quick, expected, "{source}");
                 answered.insert(form);

@@ -6,7 +6,7 @@ use anthill_contracts::ports::tool::EffectClass::{self, IdempotentWrite, Irrever
 use serde_json::json;
 
 use super::*;
-use crate::case::Case;
+use crate::case::PolicyCase;
 
 const DAY: u64 = 24 * 60 * 60 * 1000;
 
@@ -23,11 +23,11 @@ fn bundle(policy: &str) -> Bundle {
 }
 
 fn refund(rules: &dyn Rules, effect: EffectClass) -> PolicyRuling {
-    let case = Case {
+    let case = PolicyCase {
         tool: "refund".to_owned(),
         effect: Some(effect),
         args: json!({ "amount": 80 }),
-        ..Case::default()
+        ..PolicyCase::default()
     };
     rules.decide(&case.facts())
 }

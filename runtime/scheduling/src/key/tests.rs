@@ -10,7 +10,7 @@ const RANDOM: [u128; 2] = [u128::MAX / 3, u128::MAX / 7];
 #[test]
 fn key_format_is_recognizable_by_secret_scanners() {
     for (is_admin, kind) in [(false, "user"), (true, "admin")] {
-        let (text, parts) = KeyText::generate(is_admin, RANDOM);
+        let (text, parts) = KeyCodec::generate(is_admin, RANDOM);
         let words: Vec<&str> = text.split('_').collect();
         assert_eq!(words[..2], ["anthill", kind]);
         assert_eq!(words[2], parts.id);
@@ -18,7 +18,7 @@ fn key_format_is_recognizable_by_secret_scanners() {
             words[2..].iter().map(|word| word.len()).collect::<Vec<_>>(),
             [8, 27, 6]
         );
-        assert_eq!(KeyText::parse(&text), Ok(parts));
+        assert_eq!(KeyCodec::parse(&text), Ok(parts));
     }
 }
 
@@ -26,7 +26,7 @@ fn key_format_is_recognizable_by_secret_scanners() {
 #[test]
 fn key_texts_and_hashes_are_stable() {
     let check = |is_admin, random, expected: &str, hash: &str| {
-        let (text, parts) = KeyText::generate(is_admin, random);
+        let (text, parts) = KeyCodec::generate(is_admin, random);
         assert_eq!(text, expected);
         assert_eq!(parts.hash.to_hex().as_str(), hash);
     };
@@ -49,7 +49,7 @@ fn malformed_keys_are_rejected() {
     let with_sum = |body: &str| format!("{body}_{}", checksum(body));
     let id = "a".repeat(8);
     let secret = "b".repeat(27);
-    assert!(KeyText::parse(&with_sum(&format!("anthill_user_{id}_{secret}"))).is_ok());
+    assert!(KeyCodec::parse(&with_sum(&format!("anthill_user_{id}_{secret}"))).is_ok());
     for body in [
         String::new(),
         "anthill".to_owned(),
@@ -62,31 +62,31 @@ fn malformed_keys_are_rejected() {
         format!("anthill_user_../../..x_{secret}"),
         format!("anthill_user_a/b/c/d/_{secret}"),
     ] {
-        assert_eq!(KeyText::parse(&with_sum(&body)), Err(KeyTextError), "{body}");
+        assert_eq!(KeyCodec::parse(&with_sum(&body)), Err(KeyTextError), "{body}");
     }
-    assert_eq!(KeyText::parse(""), Err(KeyTextError));
+    assert_eq!(KeyCodec::parse(""), Err(KeyTextError));
 }
 
 proptest! {
     #[test]
     fn every_single_wrong_letter_is_found(random: [u128; 2], is_admin: bool, at: Index, wrong: char) {
-        let (text, _) = KeyText::generate(is_admin, random);
+        let (text, _) = KeyCodec::generate(is_admin, random);
         let mut letters: Vec<char> = text.chars().collect();
         let letter = at.get_mut(&mut letters);
         prop_assume!(*letter != wrong);
         *letter = wrong;
         let mistyped: String = letters.into_iter().collect();
-        prop_assert_eq!(KeyText::parse(&mistyped), Err(KeyTextError));
+        prop_assert_eq!(KeyCodec::parse(&mistyped), Err(KeyTextError));
     }
 
     #[test]
     fn swapped_neighbours_are_found(random: [u128; 2], at: Index) {
-        let (text, _) = KeyText::generate(false, random);
+        let (text, _) = KeyCodec::generate(false, random);
         let mut letters: Vec<char> = text.chars().collect();
         let at = at.index(letters.len() - 1);
         prop_assume!(letters[at] != letters[at + 1]);
         letters.swap(at, at + 1);
         let mistyped: String = letters.into_iter().collect();
-        prop_assert_eq!(KeyText::parse(&mistyped), Err(KeyTextError));
+        prop_assert_eq!(KeyCodec::parse(&mistyped), Err(KeyTextError));
     }
 }

@@ -48,7 +48,7 @@ impl Rig {
         let sent = self.now;
         self.now += ms(took_ms);
         let expired = self.lease.on_poll(CompletedPoll {
-            poll: self.lease.poll(sent, 0),
+            poll: self.lease.next_poll(sent, 0),
             sent,
             received: self.now,
             polled: &self.polled,
@@ -80,14 +80,14 @@ fn validity_starts_when_the_renewal_is_sent() {
 fn state_changes_and_failures_trigger_a_renewal() {
     let mut rig = Rig::new();
     rig.poll(1);
-    assert_eq!(rig.lease.poll(ms(1), 0).renewal, None);
-    assert!(rig.lease.poll(ms(1), 1).renewal.is_some());
+    assert_eq!(rig.lease.next_poll(ms(1), 0).renewal, None);
+    assert!(rig.lease.next_poll(ms(1), 1).renewal.is_some());
     let mut failed = rig.lease.clone();
     failed.on_failure();
-    assert!(failed.poll(ms(1), 0).renewal.is_some());
+    assert!(failed.next_poll(ms(1), 0).renewal.is_some());
     rig.lease.on_applied(4);
     assert_eq!(
-        rig.lease.poll(ms(1), 0).renewal,
+        rig.lease.next_poll(ms(1), 0).renewal,
         Some(Renewal { applied: 4, jobs: 0 })
     );
 }

@@ -47,7 +47,7 @@ impl BudgetAccount {
     /// Returns the first dimension in which `wish` exceeds the remaining budget.
     ///
     /// Dimensions in which `wish` is zero are ignored, even if they are exhausted.
-    pub(super) fn short_dimension(&self, wish: &Amount) -> Option<Dimension> {
+    pub(super) fn insufficient_dimension(&self, wish: &Amount) -> Option<Dimension> {
         Dimension::ALL.into_iter().find(|dimension| {
             let taken = wish.get(*dimension);
             taken > 0 && taken > self.remaining(*dimension)
@@ -62,7 +62,7 @@ impl BudgetAccount {
     /// Reserves an amount that the caller has checked with `insufficient_dimension`.
     pub(super) fn reserve(&mut self, amount: Amount) {
         assert!(
-            self.short_dimension(&amount).is_none(),
+            self.insufficient_dimension(&amount).is_none(),
             "the room was checked before"
         );
         self.reserved = self.reserved.plus(amount);
@@ -71,14 +71,14 @@ impl BudgetAccount {
     /// Commits an amount that the caller has checked with `insufficient_dimension`.
     pub(super) fn commit(&mut self, amount: Amount) {
         assert!(
-            self.short_dimension(&amount).is_none(),
+            self.insufficient_dimension(&amount).is_none(),
             "the room was checked before"
         );
         self.committed = self.committed.plus(amount);
     }
 
     /// Restores a journaled reservation regardless of the limits.
-    pub(super) fn adopt(&mut self, amount: Amount) {
+    pub(super) fn restore_reservation(&mut self, amount: Amount) {
         self.reserved = self.reserved.plus(amount);
         self.beyond = self.overage();
     }
@@ -134,12 +134,14 @@ impl BudgetAccount {
 
     /// Returns the amount by which the totals exceed the limits.
     fn overage(&self) -> Amount {
-        self.committed.plus(self.reserved).minus(ceiling(&self.limits))
+        self.committed
+            .plus(self.reserved)
+            .minus(limits_as_amount(&self.limits))
     }
 }
 
 /// Converts limits to an amount, using `u64::MAX` for unlimited dimensions.
-fn ceiling(limits: &BudgetLimits) -> Amount {
+fn limits_as_amount(limits: &BudgetLimits) -> Amount {
     let bound = |dimension| limits.get(dimension).unwrap_or(u64::MAX);
     Amount {
         tokens_in: bound(Dimension::TokensIn),
@@ -155,7 +157,7 @@ fn ceiling(limits: &BudgetLimits) -> Amount {
 
 /// Returns the largest amount that can be added to `sum` without overflow.
 pub(super) fn headroom(sum: Amount) -> Amount {
-    ceiling(&BudgetLimits::default()).minus(sum)
+    limits_as_amount(&BudgetLimits::default()).minus(sum)
 }
 
 /// Returns the minimum in each dimension.

@@ -52,10 +52,10 @@ fn step_reserves_worst_case_and_pays_actual_cost() {
     assert_eq!(ledger.committed(), tokens(70, 5));
     assert_eq!(ledger.task_committed(task(0)), tokens(70, 5));
     assert_eq!(ledger.reserved(), Amount::ZERO);
-    assert_eq!(ledger.left(Dimension::TokensIn), Some(30));
-    assert_eq!(ledger.left(Dimension::Usd), None);
+    assert_eq!(ledger.remaining(Dimension::TokensIn), Some(30));
+    assert_eq!(ledger.remaining(Dimension::Usd), None);
     assert_eq!(ledger.overrun(), Amount::ZERO);
-    assert_eq!(ledger.check(), Ok(()));
+    assert_eq!(ledger.check_invariants(), Ok(()));
 }
 
 #[test]
@@ -71,14 +71,14 @@ fn task_cannot_exceed_its_share() {
         Ok(ReserveOutcome::Created)
     );
     assert_eq!(
-        ledger.outstanding().collect::<Vec<_>>(),
+        ledger.open_reservations().collect::<Vec<_>>(),
         [(task(1), step(1, 0), tokens(90, 0))]
     );
     assert_eq!(
         ledger.reserve(task(0), step(0, 0), tokens(5, 0)),
         Ok(ReserveOutcome::Created)
     );
-    let left = |index| ledger.task_left(task(index), Dimension::TokensIn);
+    let left = |index| ledger.task_remaining(task(index), Dimension::TokensIn);
     assert_eq!((left(0), left(1)), (Some(15), None), "the other one has no share");
 }
 
@@ -114,7 +114,7 @@ fn reserving_a_step_again_is_idempotent() {
         (ledger.committed(), ledger.reserved()),
         (Amount::ZERO, Amount::ZERO)
     );
-    assert_eq!(ledger.check(), Ok(()));
+    assert_eq!(ledger.check_invariants(), Ok(()));
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn lost_step_is_charged_and_must_reserve_again() {
         ledger.reserve(task(0), step(0, 0), worst),
         Err(refused(LimitOwner::Job, Dimension::TokensIn))
     );
-    assert_eq!(ledger.check(), Ok(()));
+    assert_eq!(ledger.check_invariants(), Ok(()));
 }
 
 #[test]
@@ -160,8 +160,8 @@ fn overrun_is_recorded_and_blocks_its_dimension() {
     ledger.settle(step(0, 0), tokens(130, 4));
     assert_eq!(ledger.overrun(), tokens(30, 0));
     assert_eq!(ledger.committed(), tokens(130, 4));
-    assert_eq!(ledger.left(Dimension::TokensIn), Some(0));
-    assert_eq!(ledger.check(), Ok(()));
+    assert_eq!(ledger.remaining(Dimension::TokensIn), Some(0));
+    assert_eq!(ledger.check_invariants(), Ok(()));
     assert_eq!(
         ledger.reserve(task(0), step(0, 1), tokens(1, 0)),
         Err(refused(LimitOwner::Job, Dimension::TokensIn))
@@ -194,9 +194,9 @@ fn agents_and_wall_time_need_no_reservation() {
         wall_ms: 5_000,
         ..Amount::ZERO
     });
-    assert_eq!(ledger.left(Dimension::Wall), Some(0));
+    assert_eq!(ledger.remaining(Dimension::Wall), Some(0));
     assert_eq!(ledger.committed().wall_ms, 5_000);
-    assert_eq!(ledger.check(), Ok(()));
+    assert_eq!(ledger.check_invariants(), Ok(()));
 }
 
 #[test]
@@ -208,26 +208,26 @@ fn top_up_only_raises_limits() {
         usd: Some(Usd(1)),
         ..BudgetLimits::default()
     });
-    assert_eq!(ledger.left(Dimension::TokensIn), Some(150));
-    assert_eq!(ledger.left(Dimension::TokensOut), Some(100));
-    assert_eq!(ledger.left(Dimension::Usd), None);
+    assert_eq!(ledger.remaining(Dimension::TokensIn), Some(150));
+    assert_eq!(ledger.remaining(Dimension::TokensOut), Some(100));
+    assert_eq!(ledger.remaining(Dimension::Usd), None);
 }
 
 #[test]
 fn journaled_reservations_are_adopted_regardless_of_limits() {
     let mut ledger = BudgetLedger::new(limits(10, 10));
-    ledger.adopt(task(0), step(0, 0), tokens(25, 1));
-    ledger.adopt(task(0), step(0, 0), tokens(20, 2));
+    ledger.restore_reservation(task(0), step(0, 0), tokens(25, 1));
+    ledger.restore_reservation(task(0), step(0, 0), tokens(20, 2));
     assert_eq!(ledger.reserved(), tokens(25, 2));
-    assert_eq!(ledger.check(), Ok(()));
+    assert_eq!(ledger.check_invariants(), Ok(()));
     assert_eq!(
         ledger.reserve(task(0), step(0, 0), tokens(25, 2)),
         Ok(ReserveOutcome::Unchanged)
     );
     ledger.settle(step(0, 0), tokens(4, 1));
-    assert_eq!(ledger.left(Dimension::TokensIn), Some(6));
+    assert_eq!(ledger.remaining(Dimension::TokensIn), Some(6));
     assert_eq!(ledger.overrun(), Amount::ZERO);
-    assert_eq!(ledger.check(), Ok(()));
+    assert_eq!(ledger.check_invariants(), Ok(()));
 }
 
 #[test]
@@ -242,12 +242,12 @@ fn maximum_amounts_neither_overflow_nor_leak() {
         ledger.reserve(task(1), step(1, 0), tokens(1, 0)),
         Err(refused(LimitOwner::Job, Dimension::TokensIn))
     );
-    ledger.adopt(task(1), step(1, 0), huge);
-    assert_eq!(ledger.check(), Ok(()));
+    ledger.restore_reservation(task(1), step(1, 0), huge);
+    assert_eq!(ledger.check_invariants(), Ok(()));
     ledger.release(step(0, 0));
     ledger.release(step(1, 0));
     assert_eq!(ledger.reserved(), Amount::ZERO);
-    assert_eq!(ledger.check(), Ok(()));
+    assert_eq!(ledger.check_invariants(), Ok(()));
 }
 
 /// The check must see what it is there for, so each kind of damage is done to a sound ledger.
@@ -260,9 +260,9 @@ fn check_detects_corruption() {
             .reserve(task(0), step(0, 0), tokens(10, 10))
             .expect("there is room");
         ledger.charge(Some(task(0)), tokens(1, 1)).expect("there is room");
-        assert_eq!(ledger.check(), Ok(()));
+        assert_eq!(ledger.check_invariants(), Ok(()));
         damage(&mut ledger);
-        assert_eq!(ledger.check(), Err(expected));
+        assert_eq!(ledger.check_invariants(), Err(expected));
     };
     check(
         |ledger| {

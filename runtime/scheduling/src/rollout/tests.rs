@@ -14,7 +14,7 @@ fn course(seed: u64, request: &RolloutRequest) -> RolloutMachine {
         candidate: "b@2".to_owned(),
         state: RolloutState::Active,
         why: String::new(),
-        stages: stages(request).expect("it is valid"),
+        stages: validate_stages(request).expect("it is valid"),
         stage: 0,
         stage_jobs: 0,
         stage_jobs_needed: request.jobs,
@@ -323,7 +323,7 @@ fn invalid_requests_are_rejected() {
         },
         RolloutRequest { jobs: 0, ..usual() },
     ] {
-        assert!(stages(&request).is_err(), "{request:?}");
+        assert!(validate_stages(&request).is_err(), "{request:?}");
     }
 }
 

@@ -175,7 +175,7 @@ fn chunk_serves_many_calls_and_is_returned_when_idle() {
     assert_eq!(world.row.0, 1);
     world.tick();
     world.tick();
-    assert!(world.nodes.iter().all(|node| node.chunk.is_settled()));
+    assert!(world.nodes.iter().all(|node| node.chunk.is_synced()));
     assert!(world.call(1, LIMIT - 50));
 }
 
@@ -183,7 +183,7 @@ fn chunk_serves_many_calls_and_is_returned_when_idle() {
 fn node_without_a_budget_never_writes_the_row() {
     let mut world = World::new(&PeriodLimits::default());
     assert!(world.try_call(0, LIMIT).is_ok());
-    assert!(world.nodes[0].chunk.is_settled());
+    assert!(world.nodes[0].chunk.is_synced());
     world.end_call(0, 100);
     world.tick();
     assert_eq!(world.row.0, 0);

@@ -48,18 +48,18 @@ impl KnowledgeBase {
             .enumerate()
             .map(|(rank, (kind, rows))| KindBenefit {
                 kind: kind.clone(),
-                total: compare(&rows),
+                total: compare_groups(&rows),
                 periods: if rank < KINDS_WITH_PERIODS_MAX {
-                    periods(&rows)
+                    benefit_by_period(&rows)
                 } else {
                     Vec::new()
                 },
             });
-        let total = compare(&all);
+        let total = compare_groups(&all);
         Benefit {
             total,
             advice: advice(&total, self.store.params.control_share),
-            periods: periods(&all),
+            periods: benefit_by_period(&all),
             kinds: kinds.collect(),
         }
     }
@@ -83,7 +83,7 @@ pub(super) fn scored_run(receipt: &Receipt, outcome: &ScoredOutcome, counted: u6
     }
     (outcome.class != EvidenceClass::SelfReport).then(|| ScoredRun {
         tenant: FactOrigin::tenant_number(&receipt.tenant),
-        scope: ScopeId::of(&receipt.scope),
+        scope: ScopeId::from_path(&receipt.scope),
         started: receipt.at.0.min(counted),
         counted,
         sums,
@@ -99,31 +99,31 @@ pub(super) fn add_run(held: &mut FactStore, run: &ScoredRun) -> Option<Fact> {
 }
 
 /// Subtracts the tally of replayed runs from this node's own.
-pub(super) fn subtract(
+pub(super) fn subtract_replayed(
     held: &mut FactStore,
     tenant: u128,
     replayed: &ExtensionFact,
     now: u64,
 ) -> Option<Fact> {
     let (writer, replica) = held.writer_for(tenant);
-    let mut tally = RunTally::read(replica.extension(replayed.id(), writer.origin)?)?;
-    tally.subtract(&RunTally::read(replayed)?);
-    writer.write_extension(replica, tally.to_fact(RunTally::scope_of(replayed)?), now)
+    let mut tally = RunTally::from_fact(replica.extension(replayed.id(), writer.origin)?)?;
+    tally.subtract(&RunTally::from_fact(replayed)?);
+    writer.write_extension(replica, tally.to_fact(RunTally::fact_scope(replayed)?), now)
 }
 
 fn local_tally(held: &FactStore, run: &ScoredRun) -> Option<RunTally> {
     let id = RunTally::new(0).to_fact(run.scope).id();
-    RunTally::read(held.replica.extension(id, held.origin(run.tenant))?)
+    RunTally::from_fact(held.replica.extension(id, held.origin(run.tenant))?)
 }
 
 fn rows_by_kind(held: &FactStore, tenant: u128, now: u64) -> BTreeMap<&ScopePath, Vec<TallyRow>> {
-    let view = LazyCell::new(|| held.view(tenant, now));
+    let view = LazyCell::new(|| held.compute_beliefs(tenant, now));
     let mut by_kind: BTreeMap<_, Vec<TallyRow>> = BTreeMap::new();
     for (origin, fact) in held.replica.extensions(TALLY_KIND) {
         if !held.replica.is_revoked(origin)
             && (origin.node == held.node || view.is_trusted(origin))
-            && let Some(kind) = RunTally::scope_of(fact).and_then(|scope| held.replica.scope(scope))
-            && let Some(mut tally) = RunTally::read(fact)
+            && let Some(kind) = RunTally::fact_scope(fact).and_then(|scope| held.replica.scope_path(scope))
+            && let Some(mut tally) = RunTally::from_fact(fact)
         {
             tally.expire(now);
             for (start, sums) in tally.periods {
@@ -152,7 +152,7 @@ fn common_period_ms(rows: &[TallyRow]) -> u64 {
     rows.iter().map(|row| row.period_ms).max().unwrap_or(1)
 }
 
-fn periods(rows: &[TallyRow]) -> Vec<PeriodBenefit> {
+fn benefit_by_period(rows: &[TallyRow]) -> Vec<PeriodBenefit> {
     let unit = common_period_ms(rows);
     let starts = || rows.iter().map(|row| row.start - row.start % unit);
     let first = starts().min().unwrap_or(0);
@@ -168,12 +168,12 @@ fn periods(rows: &[TallyRow]) -> Vec<PeriodBenefit> {
     let periods = by_start.into_iter().map(|(start, rows)| PeriodBenefit {
         from: Timestamp(start),
         until: Timestamp(start + length),
-        total: compare(&rows),
+        total: compare_groups(&rows),
     });
     periods.collect()
 }
 
-fn compare(rows: &[TallyRow]) -> GroupComparison {
+fn compare_groups(rows: &[TallyRow]) -> GroupComparison {
     let sums = sum(rows);
     // The control share is a setting of each node, and can change over time.
     let unit = common_period_ms(rows);

@@ -26,7 +26,7 @@ use anthill_contracts::knowledge::signal::{
 
 use super::fact_store::FactStore;
 use super::recurrence;
-use super::route::{ModelRouter, RoutedModel, micro, sampling_seed};
+use super::route::{ModelRouter, RoutedModel, sampling_seed, to_millionths};
 use super::trials::Trials;
 use crate::beliefs::lifecycle::{self, StateReason};
 use crate::beliefs::view::{BeliefCache, ReadContext};
@@ -160,10 +160,10 @@ impl SignalChooser<'_> {
     }
 
     /// Assigns the run to the control or the treated group.
-    fn arm(&self, ask: &RecallRequest) -> Arm {
-        let cells = self.store.replica.scope_cells(ScopeId::of(&ask.scope));
+    fn assign_arm(&self, ask: &RecallRequest) -> Arm {
+        let cells = self.store.replica.scope_cells(ScopeId::from_path(&ask.scope));
         let tenant = FactOrigin::tenant_number(&ask.tenant);
-        let own = cells.filter(|(origin, _)| is_row(ask) && origin.tenant == tenant);
+        let own = cells.filter(|(origin, _)| is_table_row(ask) && origin.tenant == tenant);
         let control_runs: u64 = own.map(|(_, cell)| u64::from(cell.control_n)).sum();
         let round = control_runs.to_le_bytes();
         let purpose = if control_runs == 0 {
@@ -181,7 +181,7 @@ impl SignalChooser<'_> {
     /// Routes the run to a model. Returns `None` for the control group, which uses the default model as the baseline.
     fn route_model(&self, ask: &RecallRequest, now: u64, banned: &BTreeSet<SignalId>) -> Option<RoutedModel> {
         let view = self.view?;
-        let is_treated = self.arm(ask) == Arm::Treated;
+        let is_treated = self.assign_arm(ask) == Arm::Treated;
         ModelRouter::new(self.store, view, now)
             .route(ask, banned)
             .filter(|_| is_treated)
@@ -198,7 +198,7 @@ impl SignalChooser<'_> {
         let mut signals = Vec::new();
         let mut considered = Vec::new();
         let tenant = FactOrigin::tenant_number(&ask.tenant);
-        let unseen = BeliefCache::blank(self.store.origin(tenant));
+        let unseen = BeliefCache::empty(self.store.origin(tenant));
         let view = self.view.unwrap_or(&unseen);
         let reader = ReadContext {
             view,
@@ -207,9 +207,10 @@ impl SignalChooser<'_> {
             params: &self.store.params,
         };
         let reading = reader.reader(&self.store.replica);
-        let reach = LazyCell::new(|| PosteriorReshaping::of(&reading, self.store.known_scope(&ask.scope)));
+        let reach =
+            LazyCell::new(|| PosteriorReshaping::for_scope(&reading, self.store.known_scope(&ask.scope)));
         let tenants = BTreeSet::from([tenant]);
-        let query = self.query(ask, vector, &tenants);
+        let query = self.search_query(ask, vector, &tenants);
         let mut matches = Vec::new();
         for (id, relevance) in self.candidates(ask, query, view) {
             // No run can follow a strategy that the bundle no longer lists.
@@ -230,7 +231,7 @@ impl SignalChooser<'_> {
             signals.push(Arc::clone(signal));
         }
         let mut choice = SignalChoice {
-            arm: self.arm(ask),
+            arm: self.assign_arm(ask),
             considered,
             selected: Vec::new(),
             signals,
@@ -243,7 +244,7 @@ impl SignalChooser<'_> {
             choice.select_strategies(ask);
         }
         self.select_best(ask, &mut choice);
-        self.try_novel(ask, &mut choice, view);
+        self.explore_novel(ask, &mut choice, view);
         self.withhold(sampling_seed(ask), &mut choice);
         if ask.reads_text {
             let mut capacity = self.remaining_capacity(ask, &choice);
@@ -262,7 +263,7 @@ impl SignalChooser<'_> {
                 small_kind_lessons: Vec::new(),
                 notes: Vec::new(),
                 objections_left: None,
-                is_row: is_row(ask),
+                is_row: is_table_row(ask),
             };
             selector.select(&matches, ask.receipt_id.is_external());
             let lessons = choice.lessons.iter().map(|lesson| lesson.index);
@@ -324,7 +325,7 @@ impl SignalChooser<'_> {
         found
     }
 
-    fn query<'a>(
+    fn search_query<'a>(
         &'a self,
         ask: &'a RecallRequest,
         vector: Option<&'a Vector>,
@@ -363,7 +364,7 @@ impl SignalChooser<'_> {
         reshaping: PosteriorReshaping,
     ) -> ConsideredSignal {
         let posterior = self.store.posterior(reader, signal.id, &ask.scope);
-        let status = lifecycle::state(
+        let status = lifecycle::compute_status(
             &self.store.replica,
             reader.view,
             signal.id,
@@ -376,7 +377,7 @@ impl SignalChooser<'_> {
             SignalState::Quarantined if is_worse && ask.lists(signal) == Some(true) => SignalState::Probation,
             state => state,
         };
-        let draw = draw::normal(sampling_seed(ask), signal.id, &reshaping.reshaped(posterior));
+        let draw = draw::sample_normal(sampling_seed(ask), signal.id, &reshaping.reshaped(posterior));
         let mut considered = ConsideredSignal {
             signal: signal.id,
             relevance: 1.0,
@@ -386,7 +387,7 @@ impl SignalChooser<'_> {
             runs: posterior.runs,
             shipped: self
                 .store
-                .shipped(signal.id, &ask.scope)
+                .shipped_evidence(signal.id, &ask.scope)
                 .map_or(0, |shipped| shipped.runs),
             draw,
             tokens: signal.tokens,
@@ -448,7 +449,7 @@ impl SignalChooser<'_> {
         let mut open: Vec<usize> = (0..choice.considered.len())
             .filter(|place| choice.considered[*place].verdict == SelectionDecision::NoRoom)
             .collect();
-        open.sort_by(|left, right| by_score(&choice.considered[*left], &choice.considered[*right]));
+        open.sort_by(|left, right| cmp_by_sample(&choice.considered[*left], &choice.considered[*right]));
         let mut room = self.remaining_capacity(ask, choice);
         for place in open {
             let is_excluded = choice.selected.iter().any(|other| choice.excludes(*other, place));
@@ -477,7 +478,7 @@ impl SignalChooser<'_> {
     }
 
     /// Gives some slots to the eligible signals with the fewest runs.
-    fn try_novel(&self, ask: &RecallRequest, choice: &mut SignalChoice, view: &BeliefCache) {
+    fn explore_novel(&self, ask: &RecallRequest, choice: &mut SignalChoice, view: &BeliefCache) {
         let room = self.remaining_capacity(ask, choice);
         if room.slots == 0 || choice.considered.is_empty() {
             return;
@@ -512,7 +513,7 @@ impl SignalChooser<'_> {
             };
             let least = (0..choice.considered.len())
                 .filter(fits)
-                .min_by(|left, right| Self::by_runs(ask, choice, *left, *right));
+                .min_by(|left, right| Self::cmp_by_runs(ask, choice, *left, *right));
             let Some(novel) = least else { continue };
             choice.considered[novel].verdict = SelectionDecision::Probation;
             choice.novel.insert(novel);
@@ -527,7 +528,7 @@ impl SignalChooser<'_> {
     }
 
     /// Orders by ascending run count. Ties are broken by the run's seed, so that runs do not all try the same signal.
-    fn by_runs(ask: &RecallRequest, choice: &SignalChoice, left: usize, right: usize) -> Ordering {
+    fn cmp_by_runs(ask: &RecallRequest, choice: &SignalChoice, left: usize, right: usize) -> Ordering {
         let lot = |place: usize| {
             let signal = choice.signals[place].id;
             hash_uniform(&[sampling_seed(ask).as_bytes(), b"lot", signal.as_bytes()])
@@ -575,14 +576,14 @@ impl SignalChooser<'_> {
             .unwrap_or(&action);
         Exposure {
             signal: signal.id,
-            propensity_milli: milli(selection.propensity),
-            credit_milli: selection.credit.map(milli),
+            propensity_milli: to_milli(selection.propensity),
+            credit_milli: selection.credit.map(to_milli),
             kept: known.verdict != SelectionDecision::Withheld,
             chosen: selection.reason,
             tokens: signal.tokens,
             polarity: signal.polarity,
             body: signal.body.clone(),
-            mean_micro: micro(known.mean),
+            mean_micro: to_millionths(known.mean),
         }
     }
 }
@@ -590,13 +591,18 @@ impl SignalChooser<'_> {
 /// Returns whether a task is a table row. A row has no snapshot, so its seed depends only on its content.
 /// Each run that is shown no lessons must therefore change the next sample, or a recurring row would never be
 /// shown any.
-fn is_row(ask: &RecallRequest) -> bool {
+fn is_table_row(ask: &RecallRequest) -> bool {
     ask.cut.is_none() && ask.shared_text().is_some()
 }
 
 /// Returns whether a lesson gives the answer to specific tasks, and so does not apply to dissimilar ones.
 fn is_answer(signal: &Signal) -> bool {
-    signal.body.text().and_then(sanitize::answer_of).is_some() || is_example(signal)
+    signal
+        .body
+        .text()
+        .and_then(sanitize::parse_right_answer)
+        .is_some()
+        || is_example(signal)
 }
 
 fn is_example(signal: &Signal) -> bool {
@@ -618,7 +624,7 @@ fn exclusive_schema(signal: &Signal) -> Option<&str> {
 }
 
 /// Orders by descending sample, then by ascending ID.
-fn by_score(left: &ConsideredSignal, right: &ConsideredSignal) -> Ordering {
+fn cmp_by_sample(left: &ConsideredSignal, right: &ConsideredSignal) -> Ordering {
     right
         .draw
         .total_cmp(&left.draw)
@@ -630,6 +636,6 @@ fn by_score(left: &ConsideredSignal, right: &ConsideredSignal) -> Ordering {
     clippy::cast_sign_loss,
     reason = "the value is clamped to what fits"
 )]
-fn milli(share: f64) -> u16 {
+fn to_milli(share: f64) -> u16 {
     (share.clamp(0.0, 1.0) * 1000.0).round() as u16
 }

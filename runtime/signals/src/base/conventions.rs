@@ -28,13 +28,13 @@ const HELP_PROBABILITY_MIN: f64 = 0.15;
 /// Adds a lesson to the shortlist if it ranks high enough, and drops lessons that have failed. Returns the new
 /// shortlist fact, if one was written.
 pub(super) fn nominate(held: &mut FactStore, view: &BeliefCache, lesson: SignalId, now: u64) -> Option<Fact> {
-    let scope = ScopeId::of(&held.replica.signal(lesson)?.scope);
+    let scope = ScopeId::from_path(&held.replica.signal(lesson)?.scope);
     let stored = held
         .replica
-        .extension(notes::shortlist(scope, &[]).id(), view.origin());
+        .extension(notes::new_shortlist(scope, &[]).id(), view.origin());
     let listed: Vec<SignalId> = stored
         .into_iter()
-        .flat_map(|list| notes::ids(&list.content))
+        .flat_map(|list| notes::decode_ids(&list.content))
         .collect();
     let reading = held.reader(view, now);
     let all = listed
@@ -43,7 +43,7 @@ pub(super) fn nominate(held: &mut FactStore, view: &BeliefCache, lesson: SignalI
         .chain((!listed.contains(&lesson)).then_some(lesson));
     let all = all.filter(|id| held.is_in_use(*id, view.origin().tenant));
     let promise = |id| {
-        let contrast = Contrast::as_convention(&reading, id);
+        let contrast = Contrast::read_as_convention(&reading, id);
         if contrast.harms(&held.params) {
             return 0.0;
         }
@@ -59,7 +59,7 @@ pub(super) fn nominate(held: &mut FactStore, view: &BeliefCache, lesson: SignalI
     if best == listed && !stored.is_some_and(|list| held.needs_renewal(list.at, now)) {
         return None;
     }
-    held.write_note(view.origin().tenant, notes::shortlist(scope, &best), now)
+    held.write_note(view.origin().tenant, notes::new_shortlist(scope, &best), now)
 }
 
 impl KnowledgeBase {
@@ -70,7 +70,7 @@ impl KnowledgeBase {
     /// as a convention.
     pub fn upgrade_conventions(&mut self, now: u64) -> Vec<Fact> {
         let held = &mut self.store;
-        let marker = notes::shortlist(ScopeId::UNMATCHED, &[]);
+        let marker = notes::new_shortlist(ScopeId::UNMATCHED, &[]);
         let mut used = BTreeMap::<u128, BTreeSet<SignalId>>::new();
         for key in held.replica.signal_keys() {
             let is_old = || {
@@ -89,14 +89,15 @@ impl KnowledgeBase {
         }
         let mut facts = Vec::new();
         for (tenant, lessons) in used {
-            let view = held.view(tenant, now);
+            let view = held.compute_beliefs(tenant, now);
             for lesson in lessons {
-                let status = lifecycle::state(&held.replica, &view, lesson, now, &held.params);
+                let status = lifecycle::compute_status(&held.replica, &view, lesson, now, &held.params);
                 let key = LessonRole::Convention.key(lesson);
                 if status.state != SignalState::Active || held.replica.cells(&key).next().is_some() {
                     continue;
                 }
-                let group = |y: f64| EvidenceSums::NONE.with_weight(status.posterior.runs.min(64.0), y, 0.0);
+                let group =
+                    |y: f64| EvidenceSums::NONE.with_weighted_run(status.posterior.runs.min(64.0), y, 0.0);
                 let (writer, replica) = held.writer_for(tenant);
                 facts.push(writer.update_cell(replica, key, now, |cell| {
                     cell.slow = group(1.0);

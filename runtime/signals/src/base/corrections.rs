@@ -22,8 +22,11 @@ impl Learner<'_> {
         if !notes::is_unchecked(&self.store.replica, lesson, tenant) {
             return None;
         }
-        self.store
-            .write_note(tenant, notes::about(notes::UNCHECKED, lesson, Vec::new()), now)
+        self.store.write_note(
+            tenant,
+            notes::new_for_lesson(notes::UNCHECKED, lesson, Vec::new()),
+            now,
+        )
     }
 
     pub(super) fn link_task(
@@ -60,7 +63,7 @@ impl Learner<'_> {
         };
         let note = ExtensionFact {
             key,
-            ..notes::about(TASK, lesson, [job.as_bytes(), task.as_bytes()].concat())
+            ..notes::new_for_lesson(TASK, lesson, [job.as_bytes(), task.as_bytes()].concat())
         };
         self.store.hide_from_snapshots(&note, self.store.origin(tenant));
         let mut facts = Vec::from_iter(self.store.write_note(tenant, note, now));
@@ -106,7 +109,7 @@ impl KnowledgeBase {
     /// Returns the number of a tenant's tasks that taught a lesson.
     pub fn task_count(&self, lesson: SignalId, tenant: u128) -> usize {
         notes::for_lesson(&self.store.replica, TASK, lesson, tenant)
-            .filter_map(notes::task)
+            .filter_map(notes::decode_task)
             .count()
     }
 
@@ -153,11 +156,11 @@ impl KnowledgeBase {
         }
         // The key of a withdrawn link may have been reused for another task.
         let has_lost_original = |copy: &ExtensionFact| {
-            let first = notes::ids(&copy.key).next();
+            let first = notes::decode_ids(&copy.key).next();
             first != copy.about && {
                 let original = ExtensionFact {
                     about: first,
-                    ..notes::keyed(TASK, copy.key.clone(), Vec::new())
+                    ..notes::new_keyed(TASK, copy.key.clone(), Vec::new())
                 };
                 replica
                     .extensions_by_id(original.id())
@@ -167,7 +170,7 @@ impl KnowledgeBase {
         let due = replica
             .extensions(TASK)
             .filter(|(origin, note)| origin.node == self.store.node && !note.content.is_empty())
-            .filter(|(_, note)| notes::ids(&note.key).any(is_erased) || has_lost_original(note));
+            .filter(|(_, note)| notes::decode_ids(&note.key).any(is_erased) || has_lost_original(note));
         let due = due.map(|(origin, note)| (origin, note.clone())).collect();
         self.erase_local_tasks(due, now)
     }
@@ -175,10 +178,11 @@ impl KnowledgeBase {
     /// Marks a lesson that an agent proposed for a task that no checker had seen. Only a share of recalls may show it
     /// until a run succeeds with it.
     pub fn mark_unchecked(&mut self, lesson: SignalId, tenant: u128, now: u64) -> Vec<Fact> {
-        Vec::from_iter(
-            self.store
-                .write_note(tenant, notes::about(notes::UNCHECKED, lesson, vec![1]), now),
-        )
+        Vec::from_iter(self.store.write_note(
+            tenant,
+            notes::new_for_lesson(notes::UNCHECKED, lesson, vec![1]),
+            now,
+        ))
     }
 
     /// Returns whether a lesson is marked by [`Self::mark_unchecked`].
@@ -196,7 +200,8 @@ impl KnowledgeBase {
         self.views.refresh(&self.store, tenant, now);
         let held = &self.store;
         self.views.get(tenant).is_some_and(|view| {
-            lifecycle::state(&held.replica, view, lesson, now, &held.params).state == SignalState::Quarantined
+            lifecycle::compute_status(&held.replica, view, lesson, now, &held.params).state
+                == SignalState::Quarantined
         })
     }
 
@@ -241,7 +246,7 @@ impl KnowledgeBase {
             tenant,
             ..
         } = lesson;
-        let id = self.store.id_of(scope, proposal.polarity, &proposal.body);
+        let id = self.store.resolve_id(scope, proposal.polarity, &proposal.body);
         if self.was_erased(id, *tenant) {
             return Ok(ContributionResult {
                 signal: id,
@@ -304,10 +309,11 @@ impl KnowledgeBase {
         let mut facts = self.inherit_tasks(old, new, tenant, now);
         // The new lesson may be one that was superseded earlier.
         for (lesson, successor) in [(old, &new.as_bytes()[..]), (new, &[])] {
-            let earlier = notes::succession(&self.store.replica, lesson, tenant);
+            let earlier = notes::latest_successor_decision(&self.store.replica, lesson, tenant);
             if lesson == old || earlier.is_some() {
                 let at = earlier.map_or(now, |(at, _)| now.max(at + 1));
-                let note = notes::about(notes::SUCCESSOR, lesson, [&at.to_be_bytes(), successor].concat());
+                let note =
+                    notes::new_for_lesson(notes::SUCCESSOR, lesson, [&at.to_be_bytes(), successor].concat());
                 facts.extend(self.store.write_note(tenant, note, at));
             }
         }
@@ -328,7 +334,7 @@ impl KnowledgeBase {
         });
         let mut due: Vec<_> = shown
             .into_iter()
-            .map(|(tenant, lesson)| (tenant, notes::about(notes::IN_USE, lesson, vec![1])))
+            .map(|(tenant, lesson)| (tenant, notes::new_for_lesson(notes::IN_USE, lesson, vec![1])))
             .collect();
         if now.abs_diff(self.renewed_at) >= held.params.slow_half_life_ms / 8 {
             self.renewed_at = now;
@@ -354,5 +360,5 @@ fn truncate_task(task: &str) -> &str {
 }
 
 fn links_task(note: &ExtensionFact, task: &str) -> bool {
-    notes::task(note).is_some_and(|(_, known)| known == task)
+    notes::decode_task(note).is_some_and(|(_, known)| known == task)
 }

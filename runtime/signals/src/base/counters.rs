@@ -30,7 +30,7 @@ pub(super) struct PendingCounters {
 impl KnowledgeBase {
     /// Counts the cost of a checked task.
     pub fn count_cost(&mut self, tenant: u128, scope: &ScopePath, arm: Arm, cost: WorkCost) {
-        let costs = self.counters.costs.entry((tenant, ScopeId::of(scope)));
+        let costs = self.counters.costs.entry((tenant, ScopeId::from_path(scope)));
         costs.or_default()[usize::from(arm == Arm::Control)].add(cost);
     }
 
@@ -40,7 +40,7 @@ impl KnowledgeBase {
         let held = &mut self.store;
         let mut facts = Vec::new();
         for ((tenant, lesson), count) in impressions {
-            let mut note = notes::about(notes::IMPRESSIONS, lesson, Vec::new());
+            let mut note = notes::new_for_lesson(notes::IMPRESSIONS, lesson, Vec::new());
             let earlier = held.replica.extension(note.id(), held.origin(tenant));
             note.content = count
                 .saturating_add(earlier.map_or(0, read_count))
@@ -51,7 +51,7 @@ impl KnowledgeBase {
             }
         }
         for ((tenant, scope), added) in costs {
-            let mut note = notes::keyed(notes::COSTS, scope.0.to_be_bytes().to_vec(), Vec::new());
+            let mut note = notes::new_keyed(notes::COSTS, scope.0.to_be_bytes().to_vec(), Vec::new());
             let earlier = held.replica.extension(note.id(), held.origin(tenant));
             let mut days = earlier.map(|note| read_days(note, now)).unwrap_or_default();
             add_costs(days.entry(now / DAY_MS).or_default(), added);
@@ -70,7 +70,7 @@ impl KnowledgeBase {
                 .key
                 .first_chunk()
                 .map(|key| ScopeId(u64::from_be_bytes(*key)));
-            let kind = scope.and_then(|scope| replica.scope(scope));
+            let kind = scope.and_then(|scope| replica.scope_path(scope));
             if let Some(kind) = kind.filter(|_| !replica.is_revoked(origin)) {
                 for costs in read_days(note, now).into_values() {
                     add_costs(by_kind.entry(kind).or_default(), costs);

@@ -50,7 +50,7 @@ impl KnowledgeBase {
         if is_pinned && replica.is_signal_revoked(signal) {
             return Err(SignalRejection::new("a revoked lesson cannot be pinned"));
         }
-        let earlier = pins::latest(replica, tenant, signal);
+        let earlier = pins::latest_decision(replica, tenant, signal);
         let at = earlier.map_or(now, |(decision, _)| now.max(decision.at + 1));
         let (writer, replica) = self.store.writer_for(tenant);
         Ok(Vec::from_iter(writer.write_extension(
@@ -65,7 +65,7 @@ impl KnowledgeBase {
         let age_max = self.store.params.slow_half_life_ms;
         let mut facts = Vec::new();
         for signal in pins::pinned_signals(&self.store.replica, tenant) {
-            if let Some((decision, written)) = pins::latest(&self.store.replica, tenant, signal)
+            if let Some((decision, written)) = pins::latest_decision(&self.store.replica, tenant, signal)
                 && age_max > 0
                 && now.saturating_sub(written) > age_max
             {
@@ -80,13 +80,14 @@ impl KnowledgeBase {
     /// consolidated lesson is never consolidated again.
     pub fn duplicate_groups(&self, tenant: u128, now: u64) -> Vec<DuplicateGroup> {
         let replica = &self.store.replica;
-        let view = self.store.view(tenant, now);
+        let view = self.store.compute_beliefs(tenant, now);
         let mut done: BTreeSet<SignalId> = replica
             .signals()
             .flat_map(|signal| signal.parents.clone())
             .collect();
         let is_open = |signal: &Signal| {
-            let state = || lifecycle::state(replica, &view, signal.id, now, &self.store.params).state;
+            let state =
+                || lifecycle::compute_status(replica, &view, signal.id, now, &self.store.params).state;
             signal.author.tenant == tenant
                 && ![SOURCE, TOOL_SOURCE].contains(&signal.source.as_str())
                 && !signal
@@ -98,7 +99,7 @@ impl KnowledgeBase {
         };
         let mut groups = Vec::new();
         for first in replica.signals() {
-            let has_aliases = replica.linked(first.id).next().is_some();
+            let has_aliases = replica.linked_signals(first.id).next().is_some();
             if !has_aliases || done.contains(&first.id) || !is_open(first) {
                 continue;
             }

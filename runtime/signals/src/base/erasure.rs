@@ -14,13 +14,13 @@ use anthill_contracts::knowledge::signal::{
 use serde::{Deserialize, Serialize};
 
 use super::{KnowledgeBase, Revocation};
-use crate::choice::sanitize::answer_of;
+use crate::choice::sanitize::parse_right_answer;
 use crate::facts::fact::{ExtensionFact, Fact, TombstoneReason, TombstoneTarget};
 use crate::facts::lineage;
 use crate::facts::replica::notes::{self, ERASURE, EVICTION, TASK};
 
 /// The content of an eviction note that was written by an erasure.
-const ERASED: u8 = 2;
+const ERASURE_MARKER: u8 = 2;
 
 /// Selects the work whose lessons are erased. All given conditions must hold.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -38,7 +38,7 @@ pub struct ErasureFilter {
 pub type ErasedSignals = BTreeSet<(SignalId, Option<u128>)>;
 
 /// Per-origin markers that change whenever a node erases tasks.
-pub type TaskErasures = BTreeSet<(FactOrigin, Vec<u8>)>;
+pub type TaskErasureMarkers = BTreeSet<(FactOrigin, Vec<u8>)>;
 
 impl ErasureFilter {
     /// Whether a receipt belongs to the selected work.
@@ -96,7 +96,7 @@ impl KnowledgeBase {
             .store
             .replica
             .extensions(TASK)
-            .filter_map(|(_, note)| notes::task(note));
+            .filter_map(|(_, note)| notes::decode_task(note));
         let born = self.claims().filter_map(|claim| claim.born_in);
         tasks.map(|(job, _)| job).chain(born).collect()
     }
@@ -110,7 +110,7 @@ impl KnowledgeBase {
             let links = notes::for_lesson(replica, TASK, claim.id, claim.author.tenant);
             let tasks = links
                 .filter(|note| note.key.starts_with(claim.id.as_bytes()))
-                .filter_map(notes::task);
+                .filter_map(notes::decode_task);
             tasks
                 .map(|(job, _)| is_teacher(claim.author, Some(job)))
                 .collect::<Vec<_>>()
@@ -134,7 +134,7 @@ impl KnowledgeBase {
     }
 
     /// Returns the signals that only the selected work has taught, and their descendants.
-    pub fn taught_by(&self, teachers: &ErasureFilter) -> BTreeSet<SignalId> {
+    pub fn signals_taught_by(&self, teachers: &ErasureFilter) -> BTreeSet<SignalId> {
         let own: Vec<_> = self
             .exclusive_claims(teachers)
             .iter()
@@ -153,7 +153,10 @@ impl KnowledgeBase {
             let tenant = claim.author.tenant;
             let is_unique = claim.born_in.is_some()
                 && ![ACCEPTED_SOURCE, CHECK_SOURCE, REPAIR_SOURCE, TOOL_SOURCE].contains(&&*claim.source)
-                && claim.body.text().is_some_and(|text| answer_of(text).is_none());
+                && claim
+                    .body
+                    .text()
+                    .is_some_and(|text| parse_right_answer(text).is_none());
             // An eviction applies to one tenant only, so a lesson that is shared more widely needs a
             // tombstone.
             let is_final = (is_unique || claim.share > Visibility::Tenant)
@@ -203,14 +206,14 @@ impl KnowledgeBase {
             self.store.reindex(lesson);
         }
         for tenant in tenants {
-            let mark = notes::keyed(ERASURE, Vec::new(), now.to_be_bytes().to_vec());
+            let mark = notes::new_keyed(ERASURE, Vec::new(), now.to_be_bytes().to_vec());
             facts.extend(self.store.write_note(tenant, mark, now));
         }
         facts
     }
 
     /// Returns the marker of each origin's latest erasure of tasks.
-    pub fn task_erasures(&self) -> TaskErasures {
+    pub fn task_erasures(&self) -> TaskErasureMarkers {
         let marks = self.store.replica.extensions(ERASURE);
         marks
             .map(|(origin, note)| (origin, note.content.clone()))
@@ -233,7 +236,9 @@ impl KnowledgeBase {
             .extensions(TASK)
             .filter(|(_, note)| teachers.covers_time(note.at));
         tasks
-            .filter(|(origin, note)| notes::task(note).is_some_and(|(job, _)| is_teacher(*origin, Some(job))))
+            .filter(|(origin, note)| {
+                notes::decode_task(note).is_some_and(|(job, _)| is_teacher(*origin, Some(job)))
+            })
             .map(|(origin, note)| (origin, note.clone()))
             .collect()
     }
@@ -247,10 +252,11 @@ impl KnowledgeBase {
             let created = replica.claims(id).map(|claim| claim.created.0);
             let linked = notes::for_lesson(replica, TASK, id, tenant).map(|note| note.at);
             let at = created.chain(linked).fold(now, u64::max);
-            facts.extend(
-                self.store
-                    .write_note(tenant, notes::about(EVICTION, id, vec![ERASED]), at),
-            );
+            facts.extend(self.store.write_note(
+                tenant,
+                notes::new_for_lesson(EVICTION, id, vec![ERASURE_MARKER]),
+                at,
+            ));
             self.store.reindex(id);
             self.views.clear();
         }
@@ -259,7 +265,8 @@ impl KnowledgeBase {
 
     /// Returns whether an erasure has evicted a lesson, and no work has taught it since.
     pub(super) fn was_erased(&self, lesson: SignalId, tenant: u128) -> bool {
-        notes::for_lesson(&self.store.replica, EVICTION, lesson, tenant).any(|note| note.content == [ERASED])
+        notes::for_lesson(&self.store.replica, EVICTION, lesson, tenant)
+            .any(|note| note.content == [ERASURE_MARKER])
             && !self.store.has_signal(tenant, lesson)
     }
 
@@ -271,7 +278,7 @@ impl KnowledgeBase {
             _ => None,
         });
         let evicted = replica.extensions(EVICTION).filter_map(|(origin, note)| {
-            let id = note.about.filter(|_| note.content == [ERASED])?;
+            let id = note.about.filter(|_| note.content == [ERASURE_MARKER])?;
             let is_back = replica
                 .claims(id)
                 .any(|claim| claim.author.tenant == origin.tenant);

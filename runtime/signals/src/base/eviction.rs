@@ -22,7 +22,7 @@ impl FactStore {
             return Vec::new();
         }
         let replica = &self.replica;
-        let own = replica.tree(tree).filter_map(|signal| {
+        let own = replica.signals_in_tree(tree).filter_map(|signal| {
             replica
                 .claims(signal.id)
                 .find(|claim| claim.author.tenant == tenant)
@@ -58,7 +58,7 @@ impl FactStore {
             .claims(id)
             .map(|claim| claim.created.0)
             .fold(now, u64::max);
-        let fact = self.write_note(tenant, notes::about(notes::EVICTION, id, vec![1]), at);
+        let fact = self.write_note(tenant, notes::new_for_lesson(notes::EVICTION, id, vec![1]), at);
         self.reindex(id);
         fact
     }
@@ -69,7 +69,7 @@ impl FactStore {
         if !self.is_in_use(lesson.id, tenant) {
             return i64::MIN;
         }
-        let keys = self.replica.keys_of(lesson.id);
+        let keys = self.replica.keys_for_signal(lesson.id);
         let cells = keys
             .iter()
             .flat_map(|key| self.replica.cells(key))

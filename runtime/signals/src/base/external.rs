@@ -110,7 +110,7 @@ impl KnowledgeBase {
                 let replica = &self.store.replica;
                 let known = replica.actions().filter(|signal| {
                     matches!(&signal.body, SignalBody::Action { schema, .. } if schema == OPTION_SCHEMA)
-                        && ScopeId::tree_of(&signal.scope) == ScopeId::tree_of(&ask.scope)
+                        && ScopeId::for_tree(&signal.scope) == ScopeId::for_tree(&ask.scope)
                         && replica
                             .claims(signal.id)
                             .any(|claim| claim.author.tenant == tenant)
@@ -149,7 +149,7 @@ impl KnowledgeBase {
             caller,
             task,
         } = recall;
-        let mut receipt = self.recall_with(&request, vector, now);
+        let mut receipt = self.recall_with_vector(&request, vector, now);
         let is_chosen = |option: &&String| {
             receipt
                 .exposures
@@ -187,16 +187,16 @@ impl KnowledgeBase {
                 return None;
             };
             let lifecycle::SignalStatus { state, posterior, .. } =
-                lifecycle::state(replica, view, one.signal, now, params);
+                lifecycle::compute_status(replica, view, one.signal, now, params);
             let Interval { mean, low, high } = Interval::of(posterior.mean, posterior.sd);
             Some(Lesson {
                 id: one.signal,
                 polarity: one.polarity,
                 text: text.clone(),
                 state,
-                gain: rounded(mean),
-                interval: [rounded(low), rounded(high)],
-                runs: rounded(posterior.runs),
+                gain: round_to_thousandths(mean),
+                interval: [round_to_thousandths(low), round_to_thousandths(high)],
+                runs: round_to_thousandths(posterior.runs),
             })
         });
         RecallResponse {
@@ -244,7 +244,7 @@ impl KnowledgeBase {
                 params,
                 weight,
             ),
-            signals: learn::credit_exposures(&self.store, receipt),
+            signals: learn::credited_signals(&self.store, receipt),
             at: now,
             scored: super::benefit::scored_run(receipt, outcome, now),
         };
@@ -264,7 +264,7 @@ impl KnowledgeBase {
         });
         credited.write_scope_paths(tenant, &report.scope);
         let run = credit::CreditedRun {
-            scope: ScopeId::of(&report.scope),
+            scope: ScopeId::from_path(&report.scope),
             bundle: BundleClass::default(),
             y: report.y,
             class: report.class,
@@ -274,7 +274,7 @@ impl KnowledgeBase {
             now: report.at,
         };
         let (writer, replica) = credited.writer_for(tenant);
-        let mut facts = credit::credit_against(replica, writer, &run, report.baseline);
+        let mut facts = credit::credit_against_baseline(replica, writer, &run, report.baseline);
         facts.extend(
             report
                 .scored
@@ -311,7 +311,7 @@ impl KnowledgeBase {
         let LessonOrigin { scope, run, .. } = origin;
         let text = sanitize::clean_lesson(text)?;
         let body = SignalBody::Text { text: text.clone() };
-        let id = self.store.id_of(scope, polarity, &body);
+        let id = self.store.resolve_id(scope, polarity, &body);
         let earlier = self
             .store
             .replica
@@ -365,7 +365,7 @@ fn option_action(option: &str) -> SignalBody {
     }
 }
 
-fn rounded(value: f64) -> f64 {
+fn round_to_thousandths(value: f64) -> f64 {
     (value * 1000.0).round() / 1000.0
 }
 

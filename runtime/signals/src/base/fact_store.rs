@@ -32,7 +32,7 @@ mod search;
 
 /// A signal that ships with this version of anthill. It is judged by its evidence like any other signal.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Builtin {
+pub struct BuiltinSignal {
     /// The kind of task that it applies to.
     pub scope: ScopePath,
     /// Whether it is advice or a warning.
@@ -58,7 +58,7 @@ pub struct KnowledgeInit {
     pub inc: u32,
     /// The stored version vector. Without it, a sequence number could be reused.
     pub versions: VersionVector,
-    pub builtins: Vec<Builtin>,
+    pub builtins: Vec<BuiltinSignal>,
     pub params: Params,
     /// Groups that this node's tenants have joined.
     pub groups: BTreeSet<u32>,
@@ -180,8 +180,8 @@ impl FactStore {
     }
 
     /// Computes a tenant's beliefs at time `now`.
-    pub(super) fn view(&self, tenant: u128, now: u64) -> BeliefCache {
-        BeliefCache::of(&self.replica, self.origin(tenant), now, &self.params)
+    pub(super) fn compute_beliefs(&self, tenant: u128, now: u64) -> BeliefCache {
+        BeliefCache::compute(&self.replica, self.origin(tenant), now, &self.params)
     }
 
     /// Returns an evidence reader for the default bundle class.
@@ -229,7 +229,7 @@ impl FactStore {
 
     /// Returns the ID of a signal. The legacy ID of knowledge format 3 is used if exactly this text is stored
     /// under it, or if that ID was erased and nothing is stored under the current ID.
-    pub(super) fn id_of(&self, scope: &ScopePath, polarity: Polarity, body: &SignalBody) -> SignalId {
+    pub(super) fn resolve_id(&self, scope: &ScopePath, polarity: Polarity, body: &SignalBody) -> SignalId {
         let exact = dedup::signal_id(scope, polarity, body);
         let legacy = dedup::legacy_id(scope, polarity, body);
         let is_legacy = match self.replica.signal(legacy) {
@@ -256,7 +256,7 @@ impl FactStore {
 
     /// Removes every fact that a tenant of this node may not read. The tenant's own facts and those shared with it
     /// remain.
-    pub(super) fn restrict(&mut self, tenant: u128) {
+    pub(super) fn restrict_to_tenant(&mut self, tenant: u128) {
         let tenants = BTreeSet::from([tenant]);
         let groups = self.groups.clone();
         let reader = Audience {
@@ -328,7 +328,7 @@ impl FactStore {
             };
             let tenant = signal.author.tenant;
             self.free_lesson_slots
-                .entry((tenant, ScopeId::tree_of(&signal.scope)))
+                .entry((tenant, ScopeId::for_tree(&signal.scope)))
                 .and_modify(|room| *room = room.saturating_sub(1));
             match self.admit(signal.id) {
                 Some(near) => received.written.extend(self.write_aliases(near, tenant)),
@@ -485,8 +485,8 @@ impl FactStore {
         (writer, replica)
     }
 
-    fn add_builtin(&mut self, builtin: Builtin, now: u64) {
-        let Builtin {
+    fn add_builtin(&mut self, builtin: BuiltinSignal, now: u64) {
+        let BuiltinSignal {
             scope,
             polarity,
             body,
@@ -533,7 +533,7 @@ impl FactStore {
         let known = reader
             .reader(&self.replica)
             .posterior(signal, self.known_scope(scope));
-        self.shipped(signal, scope).map_or(known, |shipped| {
+        self.shipped_evidence(signal, scope).map_or(known, |shipped| {
             let gain = f64::from(shipped.gain_milli) / 1000.0;
             known.with_external_runs(f64::from(shipped.runs), gain, &self.params)
         })
@@ -543,16 +543,16 @@ impl FactStore {
     pub(super) fn known_scope(&self, scope: &ScopePath) -> ScopeId {
         let known = scope
             .lineage()
-            .map(|path| ScopeId::of(&path))
-            .find(|scope| self.replica.scope(*scope).is_some());
-        known.unwrap_or_else(|| ScopeId::of(scope))
+            .map(|path| ScopeId::from_path(&path))
+            .find(|scope| self.replica.scope_path(*scope).is_some());
+        known.unwrap_or_else(|| ScopeId::from_path(scope))
     }
 
     /// Writes the paths of a scope and its ancestors, unless one of the tenant's nodes already has. Paths that another
     /// tenant wrote are not visible to this one.
     pub(super) fn write_scope_paths(&mut self, tenant: u128, scope: &ScopePath) -> Vec<Fact> {
         let mut unnamed: Vec<ScopePath> = scope.lineage().collect();
-        unnamed.retain(|path| !self.replica.has_scope_path(ScopeId::of(path), tenant));
+        unnamed.retain(|path| !self.replica.has_scope_path(ScopeId::from_path(path), tenant));
         let (writer, replica) = self.writer_for(tenant);
         let facts = unnamed.iter().map(|path| writer.write_scope(replica, path));
         facts.collect()
@@ -571,7 +571,11 @@ impl FactStore {
     }
 
     /// Returns the shipped evidence of a signal for a scope, or for its nearest ancestor that has any.
-    pub(super) fn shipped(&self, signal: SignalId, scope: &ScopePath) -> Option<&ShippedMeasurement> {
+    pub(super) fn shipped_evidence(
+        &self,
+        signal: SignalId,
+        scope: &ScopePath,
+    ) -> Option<&ShippedMeasurement> {
         let measured = self.shipped.get(&signal)?;
         scope
             .lineage()
@@ -579,7 +583,7 @@ impl FactStore {
     }
 
     /// Returns all shipped evidence of a signal.
-    pub(super) fn all_shipped(&self, signal: SignalId) -> &[ShippedMeasurement] {
+    pub(super) fn all_shipped_evidence(&self, signal: SignalId) -> &[ShippedMeasurement] {
         self.shipped.get(&signal).map_or(&[], Vec::as_slice)
     }
 

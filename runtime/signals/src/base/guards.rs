@@ -9,7 +9,7 @@ use anthill_contracts::knowledge::signal::{
 use super::fact_store::FactStore;
 use crate::beliefs::lifecycle;
 use crate::beliefs::view::BeliefCache;
-use crate::choice::guard::{GuardBook, GuardEntry, check};
+use crate::choice::guard::{GuardBook, GuardEntry, validate};
 use crate::choice::outage::{OUTAGE_THRESHOLD, Outage};
 
 /// The sources that mark a guard as written by a person. On the node where it was written, such a guard gets
@@ -35,7 +35,7 @@ pub(super) fn build_book(held: &FactStore, tenant: u128, mode_max: GuardMode, no
     if signals.is_empty() {
         return GuardBook::default();
     }
-    let view = BeliefCache::of(&held.replica, held.origin(tenant), now, &held.params);
+    let view = BeliefCache::compute(&held.replica, held.origin(tenant), now, &held.params);
     let entries = signals
         .into_iter()
         .filter_map(|signal| match Outage::from_signal(signal) {
@@ -80,14 +80,14 @@ fn guard_entry(
         return None;
     };
     let mut guard: Guard = serde_json::from_str(args).ok()?;
-    check(&guard).ok()?;
+    validate(&guard).ok()?;
     for (key, value) in &signal.trigger.require {
         let known = guard.state.insert(key.clone(), value.clone());
         if known.is_some_and(|known| known != *value) {
             return None;
         }
     }
-    let standing = lifecycle::state(&held.replica, view, signal.id, now, &held.params);
+    let standing = lifecycle::compute_status(&held.replica, view, signal.id, now, &held.params);
     let own = |origin: FactOrigin| view.origin() == origin;
     let is_persons = own(signal.author)
         && signal.born_in.is_none()

@@ -108,12 +108,12 @@ impl Learner<'_> {
     pub(super) fn record_outcome(&mut self, conclusion: &RunReport, now: u64) -> LearningResult {
         let receipt = &conclusion.receipt;
         let mut concluded = LearningResult::default();
-        let Some(outcome) = credit::most_reliable(&conclusion.outcomes) else {
+        let Some(outcome) = credit::most_reliable_outcome(&conclusion.outcomes) else {
             return concluded;
         };
         let tenant = FactOrigin::tenant_number(&receipt.tenant);
-        let shown = credit_exposures(self.store, receipt);
-        let run = credit_input(receipt, &outcome, &shown, now);
+        let shown = credited_signals(self.store, receipt);
+        let run = credited_run(receipt, &outcome, &shown, now);
         self.counts.concluded += 1;
         concluded
             .facts
@@ -155,9 +155,9 @@ impl Learner<'_> {
     ) -> f64 {
         let params = self.store.params.clone();
         self.views.refresh(self.store, tenant, run.now);
-        let blank = (run.now, BeliefCache::blank(self.store.origin(tenant)));
+        let blank = (run.now, BeliefCache::empty(self.store.origin(tenant)));
         let (expiry, mut view) = self.views.take(tenant).unwrap_or(blank);
-        let scopes: Vec<ScopeId> = scope.lineage().map(|path| ScopeId::of(&path)).collect();
+        let scopes: Vec<ScopeId> = scope.lineage().map(|path| ScopeId::from_path(&path)).collect();
         for scope in &scopes {
             view.refresh(&self.store.replica, *scope, run.now, &params);
         }
@@ -180,7 +180,7 @@ impl Learner<'_> {
             );
         }
         let baseline = credit::baseline(replica, run.scope, run.now, &params, |origin| view.weight(origin));
-        facts.extend(credit::credit_against(replica, writer, run, baseline));
+        facts.extend(credit::credit_against_baseline(replica, writer, run, baseline));
         let votes: Vec<Fact> = scopes
             .iter()
             .filter_map(|scope| votes::vote(replica, writer, &reader, *scope, used()))
@@ -210,13 +210,13 @@ impl Learner<'_> {
                 .store
                 .replica
                 .signal(id)
-                .map(|lesson| writers::keys(lesson))
+                .map(|lesson| writers::evidence_keys(lesson))
                 .into_iter()
                 .flatten()
             {
                 let (writer, replica) = self.store.writer_for(tenant);
                 facts.push(writer.update_cell(replica, key, run.now, |cell| {
-                    cell.slow = cell.slow.with_weight(first.credit, run.y, 0.0);
+                    cell.slow = cell.slow.with_weighted_run(first.credit, run.y, 0.0);
                 }));
             }
         }
@@ -232,7 +232,7 @@ impl Learner<'_> {
 
     /// Casts this node's vote for each regime change that other nodes have proposed and its own evidence
     /// confirms.
-    pub(super) fn second_votes(&mut self, tenant: u128, now: u64) -> Vec<Fact> {
+    pub(super) fn confirm_votes(&mut self, tenant: u128, now: u64) -> Vec<Fact> {
         let params = self.store.params.clone();
         let Some((expiry, view)) = self.views.take(tenant) else {
             return Vec::new();
@@ -246,7 +246,7 @@ impl Learner<'_> {
             params: &params,
         };
         let (writer, replica) = self.store.writer_for(tenant);
-        let facts = votes::second_votes(replica, writer, &reader);
+        let facts = votes::confirm_votes(replica, writer, &reader);
         self.counts.votes += facts.len() as u64;
         self.views.insert(tenant, expiry, view);
         facts
@@ -329,7 +329,7 @@ impl Learner<'_> {
 
     fn is_often_rejected(&self, tenant: u128, scope: &ScopePath, now: u64) -> bool {
         self.views.get(tenant).is_some_and(|view| {
-            let runs = self.store.reader(view, now).outcomes(ScopeId::of(scope));
+            let runs = self.store.reader(view, now).outcomes(ScopeId::from_path(scope));
             (runs.n - runs.y) / (runs.n + 2.0) >= EXAMPLE_FAILURE_RATE_MIN
         })
     }
@@ -405,7 +405,7 @@ impl Learner<'_> {
         if is_new && is_lesson {
             facts.extend(
                 self.store
-                    .reserve_lesson_slot(tenant, ScopeId::tree_of(&signal.scope), now),
+                    .reserve_lesson_slot(tenant, ScopeId::for_tree(&signal.scope), now),
             );
         }
         let (writer, replica) = self.store.writer_for(tenant);
@@ -441,7 +441,7 @@ impl Learner<'_> {
     fn build_signal(&self, contribution: &Contribution, now: u64) -> Result<Signal, SignalRejection> {
         let Contribution { scope, proposal, .. } = contribution;
         let body = canonicalize(&proposal.body, proposal.polarity)?;
-        let id = self.store.id_of(scope, proposal.polarity, &body);
+        let id = self.store.resolve_id(scope, proposal.polarity, &body);
         let now = self
             .store
             .replica
@@ -485,7 +485,7 @@ fn is_proposed_by(signal: &Signal, run: &Receipt) -> bool {
 }
 
 /// Converts a receipt's exposures for credit assignment.
-pub(super) fn credit_exposures(held: &FactStore, receipt: &Receipt) -> Vec<credit::CreditedSignal> {
+pub(super) fn credited_signals(held: &FactStore, receipt: &Receipt) -> Vec<credit::CreditedSignal> {
     let shown = receipt.exposures.iter().map(|exposure| credit::CreditedSignal {
         signal: exposure.signal,
         mean: f64::from(exposure.mean_micro) / 1e6,
@@ -501,7 +501,7 @@ pub(super) fn credit_exposures(held: &FactStore, receipt: &Receipt) -> Vec<credi
                 LessonRole::Match
             },
             credit: exposure.credit_milli.map_or_else(
-                || f64::from(!exposure.is_standing()),
+                || f64::from(!exposure.is_standing_note()),
                 |milli| f64::from(milli) / 1000.0,
             ),
             propensity: f64::from(exposure.propensity_milli) / 1000.0,
@@ -511,14 +511,14 @@ pub(super) fn credit_exposures(held: &FactStore, receipt: &Receipt) -> Vec<credi
 }
 
 /// Converts a run for credit assignment.
-pub(super) fn credit_input<'a>(
+pub(super) fn credited_run<'a>(
     receipt: &Receipt,
     outcome: &ScoredOutcome,
     signals: &'a [credit::CreditedSignal],
     now: u64,
 ) -> credit::CreditedRun<'a> {
     credit::CreditedRun {
-        scope: ScopeId::of(&receipt.scope),
+        scope: ScopeId::from_path(&receipt.scope),
         bundle: receipt.bundle,
         y: f64::from(outcome.score_milli.min(1000)) / 1000.0,
         class: outcome.class,
@@ -568,7 +568,7 @@ fn canonicalize(body: &SignalBody, polarity: Polarity) -> Result<SignalBody, Sig
             return Err(SignalRejection::new("a guard must have the polarity `avoid`"));
         }
         let read = serde_json::from_str::<Guard>(&canonical).map_err(|error| error.to_string());
-        read.and_then(|read| guard::check(&read))
+        read.and_then(|read| guard::validate(&read))
             .map_err(|error| SignalRejection::new(format!("invalid guard: {error}")))?;
     }
     Ok(SignalBody::Action {

@@ -49,7 +49,7 @@ impl MaintenanceScan {
             views: self
                 .tenants
                 .iter()
-                .map(|tenant| held.view(*tenant, self.now))
+                .map(|tenant| held.compute_beliefs(*tenant, self.now))
                 .collect(),
         }
     }
@@ -73,7 +73,7 @@ impl KnowledgeBase {
         facts.extend(self.expire(now));
         for tenant in self.next_tenants() {
             self.views.rebuild(&self.store, tenant, now);
-            facts.extend(self.learner().second_votes(tenant, now));
+            facts.extend(self.learner().confirm_votes(tenant, now));
             facts.extend(self.renew_pins(tenant, now));
         }
         TickReport { facts, dropped }
@@ -90,7 +90,7 @@ impl KnowledgeBase {
 
     /// Prepares a background scan. Only one may run at a time.
     pub fn start_scan(&mut self, now: u64) -> MaintenanceScan {
-        self.views.await_scan(now);
+        self.views.prepare_for_scan(now);
         let mut copy = self.copy_for_reports(None);
         copy.counts = self.counts;
         let tenants = self.next_tenants();
@@ -110,7 +110,7 @@ impl KnowledgeBase {
         let mut facts = Vec::new();
         for view in &findings.views {
             let tenant = view.origin().tenant;
-            facts.extend(self.learner().second_votes(tenant, now));
+            facts.extend(self.learner().confirm_votes(tenant, now));
             facts.extend(self.renew_pins(tenant, now));
         }
         facts
@@ -118,7 +118,7 @@ impl KnowledgeBase {
 
     /// Expires the latest snapshot and old trials. Returns the overdue tombstones and the withdrawn or renewed notes.
     fn expire(&mut self, now: u64) -> Vec<Fact> {
-        self.expire_newest(now);
+        self.expire_latest(now);
         self.trials.expire(now);
         // Tombstones apply to all tenants, so any tenant can write them.
         let tenant = self.peek_tenants().first().copied();

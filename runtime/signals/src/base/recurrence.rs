@@ -36,7 +36,7 @@ struct Mistake {
 
 /// Returns a hash of the mistake that a lesson describes, ignoring numbers and the names and quoted values that occur
 /// in its task.
-pub(super) fn pattern(lesson: &Signal, task: &str) -> Option<u32> {
+pub(super) fn mistake_pattern(lesson: &Signal, task: &str) -> Option<u32> {
     let text = lesson.body.text()?;
     let mistake = match text.strip_prefix(TOOL_PREFIX) {
         // Without a quoted error, only the repair distinguishes two mistakes.
@@ -70,7 +70,7 @@ pub(super) fn count_mistake(
     let lesson = held.replica.signal(id).filter(|_| held.is_in_use(id, tenant))?;
     // Check the source, because a lesson written by an agent may imitate the runtime's wording.
     let is_of_runtime = [CHECK_SOURCE, REPAIR_SOURCE, TOOL_SOURCE].contains(&&*lesson.source);
-    let pattern = pattern(lesson, task).filter(|_| is_of_runtime)?;
+    let pattern = mistake_pattern(lesson, task).filter(|_| is_of_runtime)?;
     let mut note = empty_note(&lesson.scope, lesson.trigger.require.first_key_value());
     let stored = held.replica.extension(note.id(), held.origin(tenant));
     let mut mistakes = stored.map(read_mistakes).unwrap_or_default();
@@ -176,9 +176,9 @@ fn is_separator(c: char) -> bool {
 
 fn empty_note(scope: &ScopePath, tool: Option<(&String, &String)>) -> ExtensionFact {
     let tool = tool.map(|(name, version)| SignalId::of_parts(&[name.as_bytes(), version.as_bytes()]));
-    let mut key = ScopeId::of(scope).0.to_be_bytes().to_vec();
+    let mut key = ScopeId::from_path(scope).0.to_be_bytes().to_vec();
     key.extend(tool.iter().flat_map(SignalId::as_bytes));
-    notes::keyed(notes::RECURRENCE, key, Vec::new())
+    notes::new_keyed(notes::RECURRENCE, key, Vec::new())
 }
 
 fn read_mistakes(note: &ExtensionFact) -> Vec<Mistake> {

@@ -101,7 +101,7 @@ impl<'a> ReportBuilder<'a> {
         Self {
             store,
             counts,
-            view: store.view(tenant, now),
+            view: store.compute_beliefs(tenant, now),
             now,
         }
     }
@@ -127,7 +127,8 @@ impl<'a> ReportBuilder<'a> {
     pub(super) fn signal_history(&self, id: SignalId) -> Option<SignalHistory> {
         let signal = self.store.replica.signal(id)?;
 
-        let standing = lifecycle::state(&self.store.replica, &self.view, id, self.now, &self.store.params);
+        let standing =
+            lifecycle::compute_status(&self.store.replica, &self.view, id, self.now, &self.store.params);
         let relative = |signal: SignalId| RelatedSignal {
             signal,
             body: self
@@ -136,7 +137,7 @@ impl<'a> ReportBuilder<'a> {
                 .signal(signal)
                 .map(|signal| signal.body.clone()),
         };
-        let keys = self.store.replica.keys_of(id);
+        let keys = self.store.replica.keys_for_signal(id);
         Some(SignalHistory {
             row: self.signal_row(signal),
             reasons: standing.reasons.iter().map(ToString::to_string).collect(),
@@ -242,7 +243,7 @@ impl<'a> ReportBuilder<'a> {
     fn is_top_level(&self, scope: ScopeId) -> bool {
         self.store
             .replica
-            .scope(scope)
+            .scope_path(scope)
             .is_none_or(|path| path.level() == 1)
     }
 
@@ -279,18 +280,18 @@ impl<'a> ReportBuilder<'a> {
     fn state_of(&self, signal: &Signal) -> SignalState {
         let replica = &self.store.replica;
         let params = &self.store.params;
-        lifecycle::state(replica, &self.view, signal.id, self.now, params).state
+        lifecycle::compute_status(replica, &self.view, signal.id, self.now, params).state
     }
 
     fn signal_row(&self, signal: &Signal) -> SignalRow {
-        let home = ScopeId::of(&signal.scope);
+        let home = ScopeId::from_path(&signal.scope);
         let mut seen = EvidenceTotals::default();
         let mut origins = BTreeSet::new();
         // Runs in descendant scopes are also counted in the signal's own scope.
         for key in self
             .store
             .replica
-            .keys_of(signal.id)
+            .keys_for_signal(signal.id)
             .iter()
             .filter(|key| [home, ScopeId::UNMATCHED].contains(&key.scope))
         {
@@ -300,7 +301,7 @@ impl<'a> ReportBuilder<'a> {
             seen.total += one.total;
             origins.extend(self.store.replica.cells(key).map(|(origin, _)| origin));
         }
-        let status = lifecycle::state(
+        let status = lifecycle::compute_status(
             &self.store.replica,
             &self.view,
             signal.id,
@@ -330,7 +331,7 @@ impl<'a> ReportBuilder<'a> {
                 .max(counters::impression_count(&self.store.replica, signal.id)),
             share: signal.share,
             source: signal.source.clone(),
-            shipped: self.store.all_shipped(signal.id).to_vec(),
+            shipped: self.store.all_shipped_evidence(signal.id).to_vec(),
             pinned: pins::is_pinned(&self.store.replica, self.view.origin().tenant, signal.id),
         }
     }
@@ -344,9 +345,9 @@ impl<'a> ReportBuilder<'a> {
             control_n += fixed::to_f64(i64::from(cell.control_n));
             control_y += fixed::to_f64(i64::from(cell.control_y));
         }
-        let path = self.store.replica.scope(key.scope);
+        let path = self.store.replica.scope_path(key.scope);
         let compared = |role| {
-            let gain = Contrast::of(&self.store.reader(&self.view, self.now), key.signal, role)
+            let gain = Contrast::read(&self.store.reader(&self.view, self.now), key.signal, role)
                 .gain(&self.store.params);
             Interval::of(gain.mean, gain.sd)
         };

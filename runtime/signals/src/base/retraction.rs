@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::id::{JobId, SignalId};
-use anthill_contracts::job::choice::option_of;
+use anthill_contracts::job::choice::chosen_signal_id;
 use anthill_contracts::knowledge::recall::RunReport;
 use anthill_contracts::knowledge::signal::{EvidenceClass, FactOrigin};
 
@@ -36,19 +36,19 @@ impl Retraction {
         let receipt = &report.receipt;
         let at = report.at.0;
         let tenant = FactOrigin::tenant_number(&receipt.tenant);
-        if let Some(option) = option_of(receipt) {
+        if let Some(option) = chosen_signal_id(receipt) {
             track_records::record_outcome(held, option, report, at);
-        } else if let Some(outcome) = credit::most_reliable(&report.outcomes) {
+        } else if let Some(outcome) = credit::most_reliable_outcome(&report.outcomes) {
             held.write_scope_paths(tenant, &receipt.scope);
             if let Some(run) = super::benefit::scored_run(receipt, &outcome, at) {
                 super::benefit::add_run(held, &run);
             }
-            let shown = learn::credit_exposures(held, receipt);
+            let shown = learn::credited_signals(held, receipt);
             let (writer, replica) = held.writer_for(tenant);
-            credit::credit_against(
+            credit::credit_against_baseline(
                 replica,
                 writer,
-                &learn::credit_input(receipt, &outcome, &shown, at),
+                &learn::credited_run(receipt, &outcome, &shown, at),
                 baseline,
             );
             if let Some(spent) = report
@@ -66,14 +66,14 @@ impl Retraction {
     }
 
     /// Exempts lessons that another run also proposed.
-    pub fn spare(&mut self, lessons: &[SignalId]) {
+    pub fn exempt(&mut self, lessons: &[SignalId]) {
         self.spared.extend(lessons);
     }
 }
 
 impl KnowledgeBase {
     /// Returns an empty retraction.
-    pub fn retraction(&self) -> Retraction {
+    pub fn new_retraction(&self) -> Retraction {
         let opening = KnowledgeInit {
             node: self.store.node,
             params: self.store.params.clone(),
@@ -89,16 +89,16 @@ impl KnowledgeBase {
 
     /// Subtracts the evidence of one run that was credited against `baseline`. It reads only the sums that the run changed.
     pub fn retract_run(&mut self, report: &RunReport, baseline: f64, now: u64) -> Vec<Fact> {
-        let mut retraction = self.retraction();
+        let mut retraction = self.new_retraction();
         retraction.add(report, baseline, &[]);
         let receipt = &report.receipt;
         let tenant = FactOrigin::tenant_number(&receipt.tenant);
         self.reporters.forget(tenant, &receipt.scope, receipt.receipt_id);
-        if let Some(outcome) = credit::most_reliable(&report.outcomes)
+        if let Some(outcome) = credit::most_reliable_outcome(&report.outcomes)
             .filter(|outcome| outcome.class != EvidenceClass::SelfReport)
         {
-            let shown = learn::credit_exposures(&self.store, receipt);
-            let run = learn::credit_input(receipt, &outcome, &shown, report.at.0);
+            let shown = learn::credited_signals(&self.store, receipt);
+            let run = learn::credited_run(receipt, &outcome, &shown, report.at.0);
             let mut lessons = shown
                 .iter()
                 .filter(|shown| shown.is_shown && !shown.is_self_proposed)
@@ -108,9 +108,9 @@ impl KnowledgeBase {
                 && let Some(lesson) = self.store.replica.signal(id)
             {
                 let (writer, replica) = retraction.evidence.writer_for(tenant);
-                for key in writers::keys(lesson) {
+                for key in writers::evidence_keys(lesson) {
                     writer.update_cell(replica, key, run.now, |cell| {
-                        cell.slow = cell.slow.with_weight(credit, run.y, 0.0);
+                        cell.slow = cell.slow.with_weighted_run(credit, run.y, 0.0);
                     });
                 }
             }
@@ -200,7 +200,9 @@ pub(super) fn subtract(held: &mut FactStore, fact: Fact, now: u64) -> Option<Fac
                     less((cell.control_n, cell.control_y), (part.control_n, part.control_y));
             }))
         }
-        Fact::Other { origin, other, .. } => super::benefit::subtract(held, origin.tenant, &other, now),
+        Fact::Other { origin, other, .. } => {
+            super::benefit::subtract_replayed(held, origin.tenant, &other, now)
+        }
         _ => None,
     }
 }

@@ -80,7 +80,7 @@ impl<'a> ModelRouter<'a> {
             .filter(|(_, candidate)| !banned.contains(&candidate.signal))
             .collect();
         let candidates: Vec<ModelCandidate> = open.iter().map(|(_, candidate)| *candidate).collect();
-        let decision = route::decide(sampling_seed(ask), &self.task_kind(ask), &candidates)?;
+        let decision = route::decide(sampling_seed(ask), &self.routing_context(ask), &candidates)?;
         let (option, candidate) = open.get(decision.chosen)?;
         Some(RoutedModel {
             exposure: exposure(option, candidate, &decision),
@@ -92,7 +92,7 @@ impl<'a> ModelRouter<'a> {
 
     /// Returns the estimates for the request's models, in order, and how often each would be chosen.
     pub(super) fn models(&self, ask: &RecallRequest) -> Vec<ModelRow> {
-        let kind = self.task_kind(ask);
+        let kind = self.routing_context(ask);
         let candidates: Vec<ModelCandidate> = ask
             .models
             .iter()
@@ -130,8 +130,12 @@ impl<'a> ModelRouter<'a> {
     }
 
     /// Returns the baseline, the required quality and the checks' catch rate for the run's kind of task.
-    fn task_kind(&self, ask: &RecallRequest) -> RoutingContext {
-        let mut scopes: Vec<ScopeId> = ask.scope.lineage().map(|path| ScopeId::of(&path)).collect();
+    fn routing_context(&self, ask: &RecallRequest) -> RoutingContext {
+        let mut scopes: Vec<ScopeId> = ask
+            .scope
+            .lineage()
+            .map(|path| ScopeId::from_path(&path))
+            .collect();
         scopes.reverse();
         let losses = scopes.into_iter().map(|scope| self.losses(ask, scope));
         // Tests with known answers find failures that the checks miss. Otherwise only the checks can flag bad work, so
@@ -188,7 +192,7 @@ impl<'a> ModelRouter<'a> {
 
     fn is_out_of_use(&self, signal: SignalId) -> bool {
         let state = || {
-            lifecycle::state(
+            lifecycle::compute_status(
                 &self.store.replica,
                 self.view,
                 signal,
@@ -240,7 +244,7 @@ pub(super) fn known_models(held: &FactStore, scope: &ScopePath) -> Vec<(ModelNam
         .replica
         .actions()
         .filter(|signal| scope.lineage().any(|path| path == signal.scope))
-        .filter_map(|signal| Some((route::model_of(&signal.body)?, signal.bundle)))
+        .filter_map(|signal| Some((route::chosen_model(&signal.body)?, signal.bundle)))
         .collect();
     known.sort();
     known.dedup_by(|left, right| left.0 == right.0);
@@ -256,7 +260,11 @@ pub(super) fn record_usage(
     now: u64,
 ) -> Vec<Fact> {
     let receipt = &run.receipt;
-    let scopes: Vec<ScopeId> = receipt.scope.lineage().map(|path| ScopeId::of(&path)).collect();
+    let scopes: Vec<ScopeId> = receipt
+        .scope
+        .lineage()
+        .map(|path| ScopeId::from_path(&path))
+        .collect();
     let (writer, replica) = held.writer_for(FactOrigin::tenant_number(&receipt.tenant));
     let followed = receipt
         .exposures
@@ -278,7 +286,7 @@ pub(super) fn record_usage(
 
 /// Returns the seed for a run's samples, derived from its task and its snapshot.
 pub(super) fn sampling_seed(ask: &RecallRequest) -> SamplingSeed {
-    SamplingSeed::of(&ask.seed, ask.cut.as_ref().map(|cut| &cut.digest))
+    SamplingSeed::from_digests(&ask.seed, ask.cut.as_ref().map(|cut| &cut.digest))
 }
 
 /// Converts a mean to millionths.
@@ -286,7 +294,7 @@ pub(super) fn sampling_seed(ask: &RecallRequest) -> SamplingSeed {
     clippy::cast_possible_truncation,
     reason = "the value is clamped to what fits"
 )]
-pub(super) fn micro(mean: f64) -> i32 {
+pub(super) fn to_millionths(mean: f64) -> i32 {
     (mean.clamp(-1.0, 1.0) * 1e6).round() as i32
 }
 
@@ -317,7 +325,7 @@ fn exposure(option: &ModelOption, candidate: &ModelCandidate, decision: &Routing
         polarity: Polarity::Do,
         body: route::choice_body(&option.model),
         credit_milli: None,
-        mean_micro: micro(candidate.posterior.mean),
+        mean_micro: to_millionths(candidate.posterior.mean),
     }
 }
 

@@ -110,7 +110,7 @@ impl KnowledgeBase {
                     builtins: self.store.builtin_digest,
                 };
                 self.history().pin(snapshot.view.0);
-                self.replace_newest(Some(LatestSnapshot {
+                self.replace_latest(Some(LatestSnapshot {
                     snapshot,
                     changes,
                     view_changes: shared.map_or(changes.0, |newest| newest.view_changes),
@@ -199,13 +199,13 @@ impl KnowledgeBase {
     }
 
     /// Drops the latest snapshot if the next job would not share it, so that changes are no longer logged for it.
-    pub(super) fn expire_newest(&mut self, now: u64) {
+    pub(super) fn expire_latest(&mut self, now: u64) {
         let changes = self.store.change_counts();
         let is_outdated = |newest: LatestSnapshot| {
             newest.changes != changes && now.saturating_sub(newest.snapshot.view.1.0) >= VIEW_TTL_MS
         };
         if self.snapshots.newest.is_some_and(is_outdated) {
-            self.replace_newest(None);
+            self.replace_latest(None);
         }
     }
 
@@ -230,11 +230,11 @@ impl KnowledgeBase {
         }
         let view = views.entry(snapshot.view).or_insert_with(|| {
             store.replica.history_mut().select(Some(snapshot.view.0));
-            store.view(tenant, snapshot.view.1.0)
+            store.compute_beliefs(tenant, snapshot.view.1.0)
         });
         store.replica.history_mut().select(Some(snapshot.version));
         for scope in ask.scope.lineage() {
-            view.refresh(&store.replica, ScopeId::of(&scope), at, &store.params);
+            view.refresh(&store.replica, ScopeId::from_path(&scope), at, &store.params);
         }
         let chooser = SignalChooser {
             store,
@@ -246,7 +246,7 @@ impl KnowledgeBase {
         decided
     }
 
-    fn replace_newest(&mut self, newest: Option<LatestSnapshot>) {
+    fn replace_latest(&mut self, newest: Option<LatestSnapshot>) {
         if let Some(old) = std::mem::replace(&mut self.snapshots.newest, newest) {
             self.unpin_view(old.snapshot.view);
         }
@@ -266,13 +266,19 @@ impl KnowledgeBase {
 /// Returns whether the live evidence shows enough harm to end a lesson's trial as a convention.
 fn has_harmed_on_trial(held: &FactStore, view: &BeliefCache, lesson: SignalId) -> bool {
     held.replica.has_harm(lesson)
-        && Contrast::of(&held.reader(view, view.at()), lesson, LessonRole::Convention).incidents >= HARM_MAX
+        && Contrast::read(
+            &held.reader(view, view.computed_at()),
+            lesson,
+            LessonRole::Convention,
+        )
+        .incidents
+            >= HARM_MAX
 }
 
 /// Returns whether the live facts show that a signal is revoked or has caused harm.
 fn is_banned(held: &FactStore, view: Option<&BeliefCache>, signal: SignalId) -> bool {
     let has_harmed = |view: &BeliefCache| {
-        let status = lifecycle::state(&held.replica, view, signal, view.at(), &held.params);
+        let status = lifecycle::compute_status(&held.replica, view, signal, view.computed_at(), &held.params);
         matches!(status.reasons.first(), Some(StateReason::Harmed { .. }))
     };
     held.replica.is_signal_revoked(signal) || (held.replica.has_harm(signal) && view.is_some_and(has_harmed))

@@ -23,8 +23,8 @@ use crate::params::Params;
 const NOW: u64 = 1_790_000_000_000;
 const SCHEMA: &str = "extract_strategy";
 
-fn builtin(name: &str) -> Builtin {
-    Builtin {
+fn builtin(name: &str) -> BuiltinSignal {
+    BuiltinSignal {
         scope: "read".parse().expect("a scope"),
         polarity: Polarity::Do,
         body: SignalBody::Action {
@@ -438,7 +438,7 @@ fn backward_clock_jump_loses_no_evidence() {
         shown += kept.sum::<u32>();
         base.record_outcome(&conclusion(&receipt, 900, EvidenceClass::Verifier), now);
     }
-    let scope = ScopeId::of(&ask(0).scope);
+    let scope = ScopeId::from_path(&ask(0).scope);
     let facts = base.facts();
     let counted = facts.iter().map(|fact| match fact {
         Fact::Cell { key, cell, .. } if key.scope == scope => cell.total,
@@ -742,7 +742,7 @@ fn readable(base: &KnowledgeBase, tenant: u128) -> (KnowledgeBase, Vec<String>) 
         groups: base.store.groups.clone(),
         ..opening()
     });
-    own.restrict(tenant);
+    own.restrict_to_tenant(tenant);
     let sources = own.list(tenant, NOW).into_iter().map(|row| row.source).collect();
     (own, sources)
 }
@@ -814,7 +814,7 @@ fn convicted_nodes_signal_can_be_contributed_by_another() {
 
     let mut base = KnowledgeBase::open(opening());
     base.import(convicted.facts(), NOW);
-    let tomb = base.convict(FactOrigin { tenant, node: 8 }, tenant, NOW);
+    let tomb = base.revoke_equivocator(FactOrigin { tenant, node: 8 }, tenant, NOW);
     assert!(tomb.is_some());
     for is_new in [true, false] {
         let again = base.contribute(&advice, NOW + 1).expect("it is fine");
@@ -911,7 +911,7 @@ fn convicting_a_liar_restores_the_honest_text() {
     assert_eq!(base.import(facts, NOW).invalid_signals, 1);
     assert!(!is_considered(&mut base));
     assert!(
-        base.convict(FactOrigin { tenant, node: 8 }, tenant, NOW)
+        base.revoke_equivocator(FactOrigin { tenant, node: 8 }, tenant, NOW)
             .is_some()
     );
     assert!(is_considered(&mut base));
@@ -937,7 +937,10 @@ fn identical_contributions_are_visible_to_both_tenants() {
     assert_eq!(readable(&base, 4).1, [""; 0]);
     let scope: ScopePath = "read".parse().expect("a scope");
     let (view, _) = readable(&base, own);
-    assert_eq!(view.replica().scope(ScopeId::of(&scope)), Some(&scope));
+    assert_eq!(
+        view.replica().scope_path(ScopeId::from_path(&scope)),
+        Some(&scope)
+    );
 
     let query = ExplainQuery {
         vector: None,
@@ -1072,7 +1075,7 @@ fn candidates(base: &KnowledgeBase, run: &RecallRequest) -> usize {
 fn restricted_copy_searches_by_the_tenants_own_claim() {
     let (mut base, run) = claimed_twice();
     let mut own = base.copy_for_reports(Some(&run.scope));
-    own.restrict(FactOrigin::tenant_number(&run.tenant));
+    own.restrict_to_tenant(FactOrigin::tenant_number(&run.tenant));
     assert_eq!(candidates(&own, &run), 1);
 }
 

@@ -19,10 +19,10 @@ const SUCCESS: &str = "success";
 
 /// Records the outcome and the token usage of a job that used an option.
 pub(super) fn record_outcome(held: &mut FactStore, option: SignalId, run: &RunReport, now: u64) -> Vec<Fact> {
-    let Some((outcome, spent)) = credit::most_reliable(&run.outcomes).zip(run.spent) else {
+    let Some((outcome, spent)) = credit::most_reliable_outcome(&run.outcomes).zip(run.spent) else {
         return Vec::new();
     };
-    let scope = ScopeId::of(&run.receipt.scope);
+    let scope = ScopeId::from_path(&run.receipt.scope);
     let bundle = BundleClass::default();
     let (writer, replica) = held.writer_for(FactOrigin::tenant_number(&run.receipt.tenant));
     let measured = RunUsage {
@@ -61,7 +61,7 @@ pub(super) fn track_record(
         params: &held.params,
     };
     let reading = reader.reader(&held.replica);
-    let outcomes = reading.slow(option.measure(SUCCESS), ScopeId::of(scope));
+    let outcomes = reading.slow_evidence(option.measure(SUCCESS), ScopeId::from_path(scope));
     TrackRecord {
         jobs: outcomes.n,
         successes: outcomes.y,

@@ -10,7 +10,7 @@ use anthill_contracts::knowledge::signal::{
 
 use super::{Contribution, KnowledgeBase, SignalRejection};
 use crate::beliefs::pins;
-use crate::choice::sanitize::{self, PRIVATE_PREFIX, answer_of};
+use crate::choice::sanitize::{self, PRIVATE_PREFIX, parse_right_answer};
 use crate::facts::fact::{ExtensionFact, Fact};
 use crate::facts::replica::notes::{self, REVISION};
 
@@ -55,9 +55,9 @@ impl KnowledgeBase {
             facts.extend(self.reset_evidence(&contribution, id, at)?);
         }
         // An earlier job may have run the same task and recorded a different right answer.
-        if answer_of(&text).is_some() {
+        if parse_right_answer(&text).is_some() {
             for other in receipt.exposures.iter().filter(|other| other.signal != id) {
-                if other.body.text().and_then(answer_of).is_some() {
+                if other.body.text().and_then(parse_right_answer).is_some() {
                     facts.extend(self.remove_verdict_lesson(receipt, other.signal, now));
                 }
             }
@@ -132,7 +132,8 @@ impl KnowledgeBase {
                         .text()
                         .is_some_and(|text| text.starts_with(EXAMPLE_PREFIX))
             };
-            let mut tasks = notes::for_lesson(replica, notes::TASK, *id, tenant).filter_map(notes::task);
+            let mut tasks =
+                notes::for_lesson(replica, notes::TASK, *id, tenant).filter_map(notes::decode_task);
             replica.signal(*id).is_some_and(|lesson| is_example(lesson))
                 && !pins::is_pinned(replica, tenant, *id)
                 && tasks.any(|(_, task)| Some(task) == receipt.task_text().map(str::trim))
@@ -146,12 +147,15 @@ impl KnowledgeBase {
 
     /// Records that a person has rejected work that used this model reply.
     pub fn reject_reply(&mut self, tenant: u128, reply: Digest, now: u64) -> Option<Fact> {
-        self.store.write_note(tenant, rejected_reply(reply), now)
+        self.store.write_note(tenant, rejected_reply_note(reply), now)
     }
 
     /// Returns the latest time at which a person rejected work that used this model reply.
     pub fn reply_rejected_at(&self, tenant: u128, reply: Digest) -> Option<u64> {
-        let notes = self.store.replica.extensions_by_id(rejected_reply(reply).id());
+        let notes = self
+            .store
+            .replica
+            .extensions_by_id(rejected_reply_note(reply).id());
         let own = notes.filter(|(origin, _)| origin.tenant == tenant);
         own.map(|(_, note)| note.at).max()
     }
@@ -159,13 +163,13 @@ impl KnowledgeBase {
     /// Returns the right answer that a lesson states, unless it was revoked.
     pub fn right_answer(&self, lesson: SignalId) -> Option<&str> {
         let signal = self.store.replica.signal(lesson)?;
-        answer_of(signal.body.text()?).filter(|_| !self.store.replica.is_signal_revoked(lesson))
+        parse_right_answer(signal.body.text()?).filter(|_| !self.store.replica.is_signal_revoked(lesson))
     }
 
     /// Publishes this node's revised outcome of a run.
     pub fn publish_revision(&mut self, receipt: &Receipt, content: Vec<u8>, now: u64) -> Option<Fact> {
         let (writer, replica) = self.store.writer_for(FactOrigin::tenant_number(&receipt.tenant));
-        writer.write_extension(replica, revision(receipt.receipt_id, content), now)
+        writer.write_extension(replica, revision_note(receipt.receipt_id, content), now)
     }
 
     /// Returns the revised outcomes of a run, each with the number of its node.
@@ -177,7 +181,7 @@ impl KnowledgeBase {
         let tenant = FactOrigin::tenant_number(tenant);
         let replica = &self.store.replica;
         replica
-            .extensions_by_id(revision(run, Vec::new()).id())
+            .extensions_by_id(revision_note(run, Vec::new()).id())
             .filter(move |(origin, _)| origin.tenant == tenant && !replica.is_revoked(*origin))
             .map(|(origin, other)| (origin.node, other.content.as_slice()))
     }
@@ -195,7 +199,7 @@ impl KnowledgeBase {
 /// has no words to find it by.
 fn verdict_text(receipt: &Receipt, text: &str, share: Visibility) -> Result<String, SignalRejection> {
     let masked = sanitize::clean_lesson(text)?;
-    if let Some(answer) = answer_of(&masked) {
+    if let Some(answer) = parse_right_answer(&masked) {
         if masked != text.trim() {
             return Err(SignalRejection::new(format!(
                 "the answer would be stored as `{answer}`; use a name in place of the address, number or secret"
@@ -222,10 +226,10 @@ pub fn revised_run(fact: &ExtensionFact) -> Option<ReceiptId> {
     (fact.kind == REVISION).then(|| ReceiptId::from_bytes(key))
 }
 
-fn revision(run: ReceiptId, content: Vec<u8>) -> ExtensionFact {
-    notes::keyed(REVISION, run.as_bytes().to_vec(), content)
+fn revision_note(run: ReceiptId, content: Vec<u8>) -> ExtensionFact {
+    notes::new_keyed(REVISION, run.as_bytes().to_vec(), content)
 }
 
-fn rejected_reply(reply: Digest) -> ExtensionFact {
-    notes::keyed(notes::REJECTED_REPLY, reply.as_bytes().to_vec(), vec![1])
+fn rejected_reply_note(reply: Digest) -> ExtensionFact {
+    notes::new_keyed(notes::REJECTED_REPLY, reply.as_bytes().to_vec(), vec![1])
 }

@@ -46,7 +46,11 @@ impl ViewCache {
 
     /// Rebuilds a tenant's view unconditionally.
     pub(super) fn rebuild(&mut self, held: &FactStore, tenant: u128, now: u64) {
-        self.insert(tenant, now.saturating_add(VIEW_TTL_MS), held.view(tenant, now));
+        self.insert(
+            tenant,
+            now.saturating_add(VIEW_TTL_MS),
+            held.compute_beliefs(tenant, now),
+        );
     }
 
     /// Updates every view with the keys and votes of newly merged facts.
@@ -62,10 +66,10 @@ impl ViewCache {
 
     /// Postpones the expiry of the current views until a scan replaces them, and starts recording the
     /// evidence that the scan misses.
-    pub(super) fn await_scan(&mut self, now: u64) {
+    pub(super) fn prepare_for_scan(&mut self, now: u64) {
         self.missed = Some(Vec::new());
         for (expiry, view) in self.by_tenant.values_mut() {
-            *expiry = view.at().min(now).saturating_add(SCANNED_VIEW_TTL_MS);
+            *expiry = view.computed_at().min(now).saturating_add(SCANNED_VIEW_TTL_MS);
         }
     }
 
@@ -83,9 +87,9 @@ impl ViewCache {
         for view in views {
             update_view(view, held, &missed, now);
             let own = view.origin();
-            let blank = || (0, BeliefCache::blank(own));
+            let blank = || (0, BeliefCache::empty(own));
             let (expiry, present) = self.by_tenant.entry(own.tenant).or_insert_with(blank);
-            *expiry = view.at().saturating_add(SCANNED_VIEW_TTL_MS);
+            *expiry = view.computed_at().saturating_add(SCANNED_VIEW_TTL_MS);
             std::mem::swap(present, view);
         }
         true

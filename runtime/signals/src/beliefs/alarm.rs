@@ -62,10 +62,13 @@ pub fn is_raised(
 /// Returns the scopes without descendants. The sums of their ancestors contain the same runs.
 fn leaf_scopes(replica: &Replica) -> BTreeSet<ScopeId> {
     let mut scopes: BTreeSet<ScopeId> = replica.scopes_with_evidence().collect();
-    let paths: Vec<_> = scopes.iter().filter_map(|scope| replica.scope(*scope)).collect();
+    let paths: Vec<_> = scopes
+        .iter()
+        .filter_map(|scope| replica.scope_path(*scope))
+        .collect();
     for path in paths {
         for above in path.lineage().skip(1) {
-            scopes.remove(&ScopeId::of(&above));
+            scopes.remove(&ScopeId::from_path(&above));
         }
     }
     scopes

@@ -309,7 +309,7 @@ pub fn novelty(replica: &Replica, now: u64, params: &Params) -> Option<f64> {
     let mut shown: BTreeMap<SignalId, (f64, f64)> = BTreeMap::new();
     for key in sorted_keys(replica) {
         let is_child = |path: &ScopePath| path.level() > 1;
-        if replica.scope(key.scope).is_some_and(is_child) {
+        if replica.scope_path(key.scope).is_some_and(is_child) {
             // The parent scope also counts these runs.
             continue;
         }
@@ -382,7 +382,7 @@ fn arms_by_key(
 }
 
 fn parent(replica: &Replica, scope: ScopeId) -> Option<ScopeId> {
-    Some(ScopeId::of(&replica.scope(scope)?.parent()?))
+    Some(ScopeId::from_path(&replica.scope_path(scope)?.parent()?))
 }
 
 /// Returns every key that has evidence, sorted.

@@ -32,7 +32,10 @@ pub fn has_scope_changed(reader: &EvidenceReader<'_>, scope: ScopeId) -> bool {
     let view = reader.context.view;
     let was_cut = |signal| {
         view.regime(scope, signal).drifts > 0
-            && was_recently_discounted(reader.fast(signal, scope), reader.slow(signal, scope))
+            && was_recently_discounted(
+                reader.fast_evidence(signal, scope),
+                reader.slow_evidence(signal, scope),
+            )
     };
     // This runs after every run. Recent drift is rare, and only then are all signals read.
     let is_cut = !view.is_stable(scope) && view.signals(scope).any(was_cut);
@@ -43,8 +46,8 @@ pub fn has_scope_changed(reader: &EvidenceReader<'_>, scope: ScopeId) -> bool {
     let mut all = 0.0;
     let mut siblings = Vec::new();
     for signal in view.signals(scope) {
-        let fast = reader.fast(signal, scope);
-        let slow = reader.slow(signal, scope);
+        let fast = reader.fast_evidence(signal, scope);
+        let slow = reader.slow_evidence(signal, scope);
         late += fast.n;
         all += slow.n;
         if !was_cut(signal) {

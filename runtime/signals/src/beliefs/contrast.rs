@@ -77,7 +77,7 @@ pub struct Contrast {
 
 impl Contrast {
     /// Reads a lesson's comparison.
-    pub fn of(reader: &EvidenceReader<'_>, lesson: SignalId, role: LessonRole) -> Self {
+    pub fn read(reader: &EvidenceReader<'_>, lesson: SignalId, role: LessonRole) -> Self {
         let key = role.key(lesson);
         let view = reader.context.view;
         let mut sum = Self::default();
@@ -100,7 +100,7 @@ impl Contrast {
                     y,
                     adv: weight * fixed::to_f64(adv),
                 }
-                .at_most(WINDOW_RUNS)
+                .capped_at(WINDOW_RUNS)
             };
             sum.with = sum.with.plus(believed(cell.slow));
             sum.without = sum.without.plus(believed(EvidenceSums {
@@ -119,12 +119,12 @@ impl Contrast {
 
     /// Reads a lesson's comparison in the convention role. While that has too few runs, adds the comparison
     /// in the match role if the lesson is widespread.
-    pub fn as_convention(reader: &EvidenceReader<'_>, lesson: SignalId) -> Self {
-        let own = Self::of(reader, lesson, LessonRole::Convention);
+    pub fn read_as_convention(reader: &EvidenceReader<'_>, lesson: SignalId) -> Self {
+        let own = Self::read(reader, lesson, LessonRole::Convention);
         if own.is_measured() || !is_widespread(reader, lesson) {
             return own;
         }
-        let matched = Self::of(reader, lesson, LessonRole::Match);
+        let matched = Self::read(reader, lesson, LessonRole::Match);
         Self {
             with: own.with.plus(matched.with),
             without: own.without.plus(matched.without),
@@ -201,22 +201,24 @@ pub fn is_widespread(reader: &EvidenceReader<'_>, lesson: SignalId) -> bool {
     let scope = reader
         .replica
         .signal(lesson)
-        .map(|lesson| ScopeId::of(&lesson.scope));
-    scope.is_some_and(|scope| reader.slow(lesson, scope).n >= (reader.outcomes(scope).n / 4.0).max(4.0))
+        .map(|lesson| ScopeId::from_path(&lesson.scope));
+    scope.is_some_and(|scope| {
+        reader.slow_evidence(lesson, scope).n >= (reader.outcomes(scope).n / 4.0).max(4.0)
+    })
 }
 
 /// Adds a run with the outcome `y` to a comparison. `propensity` was the probability of showing the lesson. Instead of
 /// advantages, `adv` sums `y(1 - y)`: the amount by which graded scores vary less than pass/fail outcomes.
-pub fn record(cell: &mut EvidenceCell, is_shown: bool, propensity: f64, y: f64) {
+pub fn record_run(cell: &mut EvidenceCell, is_shown: bool, propensity: f64, y: f64) {
     let other_choice = if is_shown { 1.0 - propensity } else { propensity };
     let weight = other_choice / propensity.max(1.0 - propensity);
     let add = |sums: EvidenceSums| {
-        let sums = sums.with_weight(weight, y, y * (1.0 - y));
+        let sums = sums.with_weighted_run(weight, y, y * (1.0 - y));
         sums.scaled((WINDOW_RUNS / fixed::to_f64(sums.n.into())).min(1.0))
     };
     if is_shown {
         cell.slow = add(cell.slow);
-        cell.fast = cell.fast.with_recent(1.0, y, 0.0);
+        cell.fast = cell.fast.with_recent_run(1.0, y, 0.0);
     } else {
         EvidenceSums {
             n: cell.held_n,

@@ -127,13 +127,13 @@ pub const fn flip_rate(class: EvidenceClass) -> f64 {
 /// outside the range from 0 to 1.
 ///
 /// A graded outcome is a mean of many such reports, so the same linear correction applies (Natarajan et al. 2013).
-pub fn debiased(y: f64, class: EvidenceClass) -> f64 {
+pub fn debias_outcome(y: f64, class: EvidenceClass) -> f64 {
     let flip = flip_rate(class);
     (y.clamp(0.0, 1.0) - flip) / (1.0 - 2.0 * flip)
 }
 
 /// Returns the latest outcome from the most reliable class of reporter. It is marked as harmful if any outcome is.
-pub fn most_reliable(outcomes: &[ScoredOutcome]) -> Option<ScoredOutcome> {
+pub fn most_reliable_outcome(outcomes: &[ScoredOutcome]) -> Option<ScoredOutcome> {
     let mut best = outcomes
         .iter()
         .min_by_key(|outcome| (outcome.class, std::cmp::Reverse(outcome.at)))?
@@ -189,8 +189,8 @@ fn scope_sums(
 
 /// Returns the scope and its ancestors, the most specific first.
 fn lineage(replica: &Replica, scope: ScopeId) -> Vec<ScopeId> {
-    match replica.scope(scope) {
-        Some(path) => path.lineage().map(|path| ScopeId::of(&path)).collect(),
+    match replica.scope_path(scope) {
+        Some(path) => path.lineage().map(|path| ScopeId::from_path(&path)).collect(),
         None => vec![scope],
     }
 }
@@ -219,11 +219,11 @@ pub fn credit_run_weighted(
     weight: impl Fn(FactOrigin) -> i64,
 ) -> Vec<Fact> {
     let base = baseline(replica, run.scope, run.now, params, weight);
-    credit_against(replica, writer, run, base)
+    credit_against_baseline(replica, writer, run, base)
 }
 
 /// Credits a finished run against a given baseline.
-pub fn credit_against(
+pub fn credit_against_baseline(
     replica: &mut Replica,
     writer: &mut FactWriter,
     run: &CreditedRun<'_>,
@@ -284,7 +284,7 @@ impl CreditWriter<'_> {
                 lesson.role.key(shown.signal),
                 run.now,
                 |cell| {
-                    contrast::record(cell, shown.is_shown, lesson.propensity, run.y);
+                    contrast::record_run(cell, shown.is_shown, lesson.propensity, run.y);
                     if shown.is_shown && lesson.role == LessonRole::Convention && lesson.credit == 0.0 {
                         cell.total = cell.total.saturating_add(1);
                         cell.harm = cell.harm.saturating_add(u8::from(run.harm));
@@ -323,7 +323,7 @@ impl CreditWriter<'_> {
 
     /// Credits a run to one scope, and to its signals in that scope.
     fn credit_scope(&mut self, scope: ScopeId, run: &CreditedRun<'_>, base: f64, facts: &mut Vec<Fact>) {
-        let y = debiased(run.y, run.class);
+        let y = debias_outcome(run.y, run.class);
         let expected: f64 = run.signals.iter().map(CreditedSignal::expected_gain).sum();
         let y_fixed = fixed::from_f64(y);
         let rest = fixed::from_f64(y - expected);
@@ -357,10 +357,10 @@ impl CreditWriter<'_> {
                     add_outcome(&mut cell.held_n, &mut cell.held_y, y_fixed);
                     return;
                 }
-                cell.slow = cell.slow.with_weight(shown.credit(), y, adv);
+                cell.slow = cell.slow.with_weighted_run(shown.credit(), y, adv);
                 cell.fast = match shown.lesson {
-                    Some(lesson) => cell.fast.with_recent(lesson.credit, y, adv),
-                    None => cell.fast.with_weight(1.0, y, adv),
+                    Some(lesson) => cell.fast.with_recent_run(lesson.credit, y, adv),
+                    None => cell.fast.with_weighted_run(1.0, y, adv),
                 };
                 cell.total = cell.total.saturating_add(1);
                 cell.harm = cell.harm.saturating_add(u8::from(run.harm));

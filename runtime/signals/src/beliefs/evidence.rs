@@ -117,7 +117,7 @@ impl SignalEvidence {
 
     /// Scales the evidence down to at most `runs` runs.
     #[must_use]
-    pub fn at_most(self, runs: f64) -> Self {
+    pub fn capped_at(self, runs: f64) -> Self {
         if self.n <= runs {
             return self;
         }

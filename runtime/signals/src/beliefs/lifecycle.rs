@@ -129,7 +129,7 @@ pub struct SignalStatus {
 }
 
 /// Computes a signal's state for the reader of `view`.
-pub fn state(
+pub fn compute_status(
     replica: &Replica,
     view: &BeliefCache,
     signal: SignalId,
@@ -152,7 +152,7 @@ pub fn state(
         params,
     }
     .reader(replica);
-    let record = LifecycleEvidence::of(&reading, signal);
+    let record = LifecycleEvidence::collect(&reading, signal);
     let posterior = record.posterior(params);
     if replica.is_signal_revoked(signal.id) {
         return standing(SignalState::Quarantined, vec![StateReason::Revoked], posterior);
@@ -199,7 +199,7 @@ pub fn may_start_trial(replica: &Replica, signal: &Signal, own: FactOrigin, wait
     if waiting > 0 {
         return false;
     }
-    let scope = ScopeId::of(&signal.scope);
+    let scope = ScopeId::from_path(&signal.scope);
     let rank = |origin: FactOrigin| {
         let hash = blake3::Hasher::new()
             .update(signal.id.as_bytes())
@@ -238,7 +238,7 @@ struct LifecycleEvidence {
 }
 
 impl LifecycleEvidence {
-    fn of(reader: &EvidenceReader<'_>, signal: &Signal) -> Self {
+    fn collect(reader: &EvidenceReader<'_>, signal: &Signal) -> Self {
         let EvidenceReader {
             replica,
             context: ReadContext {
@@ -250,8 +250,8 @@ impl LifecycleEvidence {
             return record;
         }
         if signal.body.text().is_some() {
-            record.matched = Contrast::of(reader, signal.id, LessonRole::Match);
-            record.unmatched = Contrast::of(reader, signal.id, LessonRole::Convention);
+            record.matched = Contrast::read(reader, signal.id, LessonRole::Match);
+            record.unmatched = Contrast::read(reader, signal.id, LessonRole::Convention);
             // A lesson on trial as a convention did not match the tasks that it was shown for, so harm in
             // those runs only ends the trial.
             if record.unmatched.incidents > 0
@@ -263,7 +263,7 @@ impl LifecycleEvidence {
                 }
             }
         }
-        let scope = ScopeId::of(&signal.scope);
+        let scope = ScopeId::from_path(&signal.scope);
         for bundle in view.bundles(scope, signal.bundle) {
             let key = CellKey {
                 signal: signal.id,
@@ -364,7 +364,7 @@ impl LifecycleEvidence {
         }
         let is_futile = self.n >= FUTILE_RUNS
             && self.y <= FUTILE_SUCCESS_MAX * self.n
-            && reader.outcomes(ScopeId::of(&signal.scope)).mean() >= Some(KIND_SUCCESS_MIN);
+            && reader.outcomes(ScopeId::from_path(&signal.scope)).mean() >= Some(KIND_SUCCESS_MIN);
         is_futile.then_some((SignalState::Quarantined, StateReason::Futile))
     }
 

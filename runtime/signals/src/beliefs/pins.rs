@@ -32,7 +32,7 @@ impl PinDecision {
 }
 
 /// Returns a tenant's latest decision on a signal, and when it was last written.
-pub fn latest(replica: &Replica, tenant: u128, signal: SignalId) -> Option<(PinDecision, u64)> {
+pub fn latest_decision(replica: &Replica, tenant: u128, signal: SignalId) -> Option<(PinDecision, u64)> {
     let facts = replica.extensions_about(signal, PIN_KIND);
     let own = facts.filter(|(origin, _)| origin.tenant == tenant && !replica.is_revoked(*origin));
     let decisions = own.filter_map(|(_, other)| {
@@ -49,7 +49,7 @@ pub fn latest(replica: &Replica, tenant: u128, signal: SignalId) -> Option<(PinD
 
 /// Returns whether a tenant has pinned a signal.
 pub fn is_pinned(replica: &Replica, tenant: u128, signal: SignalId) -> bool {
-    latest(replica, tenant, signal).is_some_and(|(decision, _)| decision.is_pinned)
+    latest_decision(replica, tenant, signal).is_some_and(|(decision, _)| decision.is_pinned)
 }
 
 /// Returns the signals that a tenant has pinned.

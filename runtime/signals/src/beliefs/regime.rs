@@ -146,7 +146,7 @@ pub struct Electorate<F> {
 
 impl ScopeRegimes {
     /// Computes a scope's regimes from the votes of its trusted, active origins.
-    pub fn of(
+    pub fn compute(
         replica: &Replica,
         scope: ScopeId,
         now: u64,

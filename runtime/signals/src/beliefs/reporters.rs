@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use anthill_contracts::id::{ReceiptId, ScopePath, SignalId};
 use anthill_contracts::knowledge::signal::EvidenceClass;
 
-use super::credit::{CreditedSignal, debiased};
+use super::credit::{CreditedSignal, debias_outcome};
 use crate::facts::fact::ScopeId;
 
 /// Half-life of the tallies.
@@ -65,7 +65,7 @@ pub struct ReportedOutcome {
 impl ReportedOutcome {
     /// Returns the outcome minus the expected gains of the shown signals.
     fn residual(&self) -> f64 {
-        debiased(self.y, self.class)
+        debias_outcome(self.y, self.class)
             - self
                 .signals
                 .iter()
@@ -134,13 +134,13 @@ impl ReporterTally {
 impl ReporterScreen {
     /// Returns whether a key's reports in a scope are trusted.
     pub fn trusts(&self, tenant: u128, scope: &ScopePath, reporter: &str) -> bool {
-        let pool = self.0.get(&(tenant, ScopeId::tree_of(scope)));
+        let pool = self.0.get(&(tenant, ScopeId::for_tree(scope)));
         pool.is_none_or(|pool| !pool.distrusted.contains(&reporter_hash(reporter)))
     }
 
     /// Forgets a report that a verdict has replaced, so that it is not retracted twice.
     pub fn forget(&mut self, tenant: u128, scope: &ScopePath, receipt_id: ReceiptId) {
-        if let Some(pool) = self.0.get_mut(&(tenant, ScopeId::tree_of(scope))) {
+        if let Some(pool) = self.0.get_mut(&(tenant, ScopeId::for_tree(scope))) {
             pool.recent.retain(|(_, report)| report.receipt_id != receipt_id);
         }
     }
@@ -159,7 +159,7 @@ impl ReporterScreen {
         }
         let pool = self
             .0
-            .entry((tenant, ScopeId::tree_of(&report.scope)))
+            .entry((tenant, ScopeId::for_tree(&report.scope)))
             .or_default();
         let key = reporter_hash(reporter);
         let claims = report.claims();

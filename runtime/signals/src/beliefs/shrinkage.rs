@@ -118,14 +118,14 @@ impl PrecisionWeightedSum {
 
 impl Shrinkage {
     /// Returns estimates without any evidence.
-    pub const fn blank() -> Self {
+    pub const fn empty() -> Self {
         Self {
             families: BTreeMap::new(),
         }
     }
 
     /// Computes the estimates. `slow` returns the reader's evidence for a signal, bundle class and scope.
-    pub fn of(
+    pub fn compute(
         replica: &Replica,
         params: &Params,
         slow: impl Fn(SignalId, BundleClass, ScopeId) -> SignalEvidence,
@@ -133,9 +133,9 @@ impl Shrinkage {
         let mut told: BTreeMap<(ScopeId, SignalId), (BTreeSet<ScopeId>, BTreeSet<BundleClass>)> =
             BTreeMap::new();
         for key in replica.signal_keys() {
-            let above = replica.scope(key.scope).and_then(ScopePath::parent);
+            let above = replica.scope_path(key.scope).and_then(ScopePath::parent);
             let Some(above) = above else { continue };
-            let (scopes, bundles) = told.entry((ScopeId::of(&above), key.signal)).or_default();
+            let (scopes, bundles) = told.entry((ScopeId::from_path(&above), key.signal)).or_default();
             scopes.insert(key.scope);
             bundles.insert(key.bundle);
         }
@@ -143,7 +143,7 @@ impl Shrinkage {
         for ((above, signal), (scopes, bundles)) in &told {
             for bundle in bundles {
                 let slow = |scope| slow(*signal, *bundle, scope);
-                if let Some(member) = FamilySignal::of(slow, *above, scopes, params) {
+                if let Some(member) = FamilySignal::collect(slow, *above, scopes, params) {
                     let family = families.entry(*above).or_default();
                     family.members.insert((*signal, *bundle), member);
                 }
@@ -236,7 +236,7 @@ impl Shrinkage {
 
 impl FamilySignal {
     /// Collects a signal's means in the scopes of a family, or returns `None` if no scope has enough runs.
-    fn of(
+    fn collect(
         slow: impl Fn(ScopeId) -> SignalEvidence,
         above: ScopeId,
         scopes: &BTreeSet<ScopeId>,

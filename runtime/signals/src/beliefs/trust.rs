@@ -37,7 +37,7 @@ pub struct OriginTrust {
 
 impl OriginTrust {
     /// Returns full trust in every origin, without caps.
-    pub const fn blank() -> Self {
+    pub const fn empty() -> Self {
         Self {
             weights: BTreeMap::new(),
             bounds: BTreeMap::new(),
@@ -50,12 +50,12 @@ impl OriginTrust {
     /// An origin is judged only against the origins of its own tenant, whose runs in one scope are alike.
     /// Across tenants a deviation may be an honest difference, so other tenants' evidence is only capped: by
     /// volume here, and by [`crate::beliefs::heterogeneity::caps`].
-    pub fn of(replica: &Replica, own: FactOrigin, now: u64, params: &Params) -> Self {
+    pub fn compute(replica: &Replica, own: FactOrigin, now: u64, params: &Params) -> Self {
         let held = claims::current_sums(replica, own.tenant, now, params);
         let active = bounds::count_active(&held);
         let mut bounds = bounds::caps_within_tenants(&held, &active);
         let mut weights = BTreeMap::new();
-        for pool in claims::pools(replica, &held, &bounds, own) {
+        for pool in claims::tables_by_tenant(replica, &held, &bounds, own) {
             let verdicts = judge(&pool, params);
             weights.extend(
                 pool.origins()
@@ -113,7 +113,7 @@ impl VolumeCap<'_> {
 /// Returns the weight of each origin that has evidence, in Q16.16. The weight of `own` is 1. See
 /// `OriginTrust::compute`.
 pub fn weights(replica: &Replica, own: FactOrigin, now: u64, params: &Params) -> BTreeMap<FactOrigin, i64> {
-    OriginTrust::of(replica, own, now, params).weights
+    OriginTrust::compute(replica, own, now, params).weights
 }
 
 #[cfg(test)]

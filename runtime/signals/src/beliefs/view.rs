@@ -45,14 +45,14 @@ pub struct BeliefCache {
 
 impl BeliefCache {
     /// Returns the view of a reader without facts: every origin is trusted, and nothing has drifted.
-    pub const fn blank(own: FactOrigin) -> Self {
+    pub const fn empty(own: FactOrigin) -> Self {
         Self {
             own,
             at: 0,
-            trust: OriginTrust::blank(),
+            trust: OriginTrust::empty(),
             reduced_weights: BTreeMap::new(),
             caps: BTreeMap::new(),
-            shrinkage: Shrinkage::blank(),
+            shrinkage: Shrinkage::empty(),
             bundles: BTreeMap::new(),
             signals: BTreeMap::new(),
             agreed_regimes: BTreeMap::new(),
@@ -62,10 +62,10 @@ impl BeliefCache {
     }
 
     /// Computes the view of `own` at time `now`.
-    pub fn of(replica: &Replica, own: FactOrigin, now: u64, params: &Params) -> Self {
-        let mut view = Self::blank(own);
+    pub fn compute(replica: &Replica, own: FactOrigin, now: u64, params: &Params) -> Self {
+        let mut view = Self::empty(own);
         view.at = now;
-        view.trust = OriginTrust::of(replica, own, now, params);
+        view.trust = OriginTrust::compute(replica, own, now, params);
         view.reduced_weights.clone_from(view.trust.weights());
         view.reduced_weights.retain(|_, weight| *weight < fixed::ONE);
         for key in replica.signal_keys() {
@@ -92,9 +92,9 @@ impl BeliefCache {
             now,
             params,
         };
-        view.shrinkage = Shrinkage::of(replica, params, |signal, bundle, scope| {
+        view.shrinkage = Shrinkage::compute(replica, params, |signal, bundle, scope| {
             let reader = ReadContext { bundle, ..reader };
-            reader.reader(replica).slow(signal, scope)
+            reader.reader(replica).slow_evidence(signal, scope)
         });
         view
     }
@@ -109,7 +109,7 @@ impl BeliefCache {
             tenant: self.own.tenant,
             trusted: |origin| self.is_trusted(origin),
         };
-        let carried = ScopeRegimes::of(replica, scope, now, params, &electorate);
+        let carried = ScopeRegimes::compute(replica, scope, now, params, &electorate);
         let own_votes = match replica.scope_cell(scope, self.own) {
             Some(cell) if self.is_alarmed => &cell.votes[..],
             _ => &[],
@@ -147,7 +147,7 @@ impl BeliefCache {
     }
 
     /// Returns the Unix time at which the view was computed, in milliseconds.
-    pub const fn at(&self) -> u64 {
+    pub const fn computed_at(&self) -> u64 {
         self.at
     }
 
@@ -261,12 +261,12 @@ pub struct EvidenceReader<'a> {
 
 impl EvidenceReader<'_> {
     /// Returns a signal's evidence in a scope with the slow half-life, from which its gain is estimated.
-    pub fn slow(&self, signal: SignalId, scope: ScopeId) -> SignalEvidence {
+    pub fn slow_evidence(&self, signal: SignalId, scope: ScopeId) -> SignalEvidence {
         self.sums(signal, scope, EvidenceCell::slow_at)
     }
 
     /// Returns a signal's recent evidence in a scope, with the fast half-life.
-    pub fn fast(&self, signal: SignalId, scope: ScopeId) -> SignalEvidence {
+    pub fn fast_evidence(&self, signal: SignalId, scope: ScopeId) -> SignalEvidence {
         self.sums(signal, scope, EvidenceCell::fast_at)
     }
 
@@ -286,8 +286,8 @@ impl EvidenceReader<'_> {
 
     /// Returns the posterior of a signal's gain in a scope, with a prior from the scope's ancestors and siblings.
     pub fn posterior(&self, signal: SignalId, scope: ScopeId) -> Posterior {
-        let mut scopes: Vec<ScopeId> = match self.replica.scope(scope) {
-            Some(path) => path.lineage().map(|path| ScopeId::of(&path)).collect(),
+        let mut scopes: Vec<ScopeId> = match self.replica.scope_path(scope) {
+            Some(path) => path.lineage().map(|path| ScopeId::from_path(&path)).collect(),
             None => vec![scope],
         };
         scopes.reverse();
@@ -295,7 +295,7 @@ impl EvidenceReader<'_> {
         let shrinkage = self.context.view.shrinkage();
         let mut expected = Posterior::prior(params);
         for pair in scopes.windows(2) {
-            let seen = self.slow(signal, pair[0]);
+            let seen = self.slow_evidence(signal, pair[0]);
             expected = shrinkage.child_prior(
                 signal,
                 self.context.bundle,
@@ -306,7 +306,7 @@ impl EvidenceReader<'_> {
                 params,
             );
         }
-        expected.updated(self.slow(signal, scope), params)
+        expected.updated(self.slow_evidence(signal, scope), params)
     }
 
     /// Sums the cells of a signal in a scope over bundles and origins.
@@ -354,7 +354,7 @@ impl EvidenceReader<'_> {
         }
         let own = own.evidence();
         let remote = remote.evidence();
-        own.plus(remote.at_most(view.remote_cap(scope)))
+        own.plus(remote.capped_at(view.remote_cap(scope)))
     }
 }
 

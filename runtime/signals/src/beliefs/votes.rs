@@ -48,7 +48,12 @@ fn drift_threshold(reader: &EvidenceReader<'_>, signal: SignalId, scope: ScopeId
     if reader.context.view.is_alarmed() {
         return params.drift_alarm_z;
     }
-    let is_fresh = |broken| was_recently_discounted(reader.fast(broken, scope), reader.slow(broken, scope));
+    let is_fresh = |broken| {
+        was_recently_discounted(
+            reader.fast_evidence(broken, scope),
+            reader.slow_evidence(broken, scope),
+        )
+    };
     let mut broken = reader.context.view.drifted_signals(scope);
     if broken.any(|sibling| sibling != signal && is_fresh(sibling)) {
         params.drift_sibling_z
@@ -60,23 +65,23 @@ fn drift_threshold(reader: &EvidenceReader<'_>, signal: SignalId, scope: ScopeId
 /// Whether a signal's recent outcomes differ from its earlier ones by more than `z` standard deviations.
 fn deviates(reader: &EvidenceReader<'_>, signal: SignalId, scope: ScopeId, z: f64) -> bool {
     let params = reader.context.params;
-    let fast = reader.fast(signal, scope);
+    let fast = reader.fast_evidence(signal, scope);
     if fast.n < params.drift_runs_min {
         return false;
     }
-    let old = reader.slow(signal, scope).without(fast);
+    let old = reader.slow_evidence(signal, scope).without(fast);
     // Most runs of a young signal are recent. An apparent change is then just a bad start, after which the
     // signal stopped being selected.
     if old.n < params.drift_runs_min.max(2.0 * fast.n) {
         return false;
     }
-    deviation((fast.n, fast.y), (old.n, old.y)) > z
+    deviation_z_score((fast.n, fast.y), (old.n, old.y)) > z
 }
 
 /// Returns the z-score of the difference between two samples, each given as (runs, outcome sum). It is the root of the
 /// likelihood-ratio statistic (Wilks 1938). Near 0 and 1, the difference of means divided by its standard error raises
 /// many more false alarms.
-pub fn deviation(left: (f64, f64), right: (f64, f64)) -> f64 {
+pub fn deviation_z_score(left: (f64, f64), right: (f64, f64)) -> f64 {
     let pooled = (left.1 + right.1) / (left.0 + right.0);
     let both = divergence(left.0, left.1, pooled) + divergence(right.0, right.1, pooled);
     (2.0 * both.max(0.0)).sqrt()
@@ -153,14 +158,14 @@ fn scope_change_vote(reader: &EvidenceReader<'_>, own: FactOrigin, scope: ScopeI
 /// The deviation must still show in evidence that this reader trusts, so votes alone never make a node vote.
 /// This pass starts votes on signals only during an alarm: at other times, testing so often multiplies false
 /// votes and saves only one round.
-pub fn second_votes(replica: &mut Replica, writer: &mut FactWriter, reader: &ReadContext<'_>) -> Vec<Fact> {
+pub fn confirm_votes(replica: &mut Replica, writer: &mut FactWriter, reader: &ReadContext<'_>) -> Vec<Fact> {
     let scopes: Vec<ScopeId> = replica.scopes_with_evidence().collect();
     let mut facts = Vec::new();
     for scope in scopes {
         facts.extend(discount_drifted_cells(replica, writer, reader, scope));
         let mut votes = pending_votes(replica, writer.origin, reader, scope);
         votes.retain(|(signal, _)| {
-            let keys = replica.keys_of(*signal);
+            let keys = replica.keys_for_signal(*signal);
             let bundles = keys.iter().filter(|key| key.scope == scope).map(|key| key.bundle);
             bundles
                 .map(|bundle| ReadContext { bundle, ..*reader })
@@ -216,7 +221,7 @@ fn discount_drifted_cells(
 ) -> Vec<Fact> {
     let mut facts = Vec::new();
     for signal in reader.view.drifted_signals(scope) {
-        let mut keys = replica.keys_of(signal);
+        let mut keys = replica.keys_for_signal(signal);
         keys.retain(|key| key.scope == scope && replica.cell(key, writer.origin).is_some());
         keys.sort_unstable();
         for key in keys {
@@ -264,13 +269,13 @@ fn cast_votes(
     }
     Some(writer.update_scope_cell(replica, scope, now, |cell| {
         for vote in votes {
-            cast_vote(&mut cell.votes, vote, scope_change_id(scope));
+            insert_vote(&mut cell.votes, vote, scope_change_id(scope));
         }
     }))
 }
 
 /// Inserts a vote. If the list is full, evicts the vote for the lowest regime, but never the vote on the whole scope.
-fn cast_vote(votes: &mut Vec<(SignalId, u8)>, (signal, regime): (SignalId, u8), turn: SignalId) {
+fn insert_vote(votes: &mut Vec<(SignalId, u8)>, (signal, regime): (SignalId, u8), turn: SignalId) {
     votes.retain(|(voted, _)| *voted != signal);
     while votes.len() >= VOTES_MAX {
         let of_signals = votes.iter().enumerate().filter(|(_, (voted, _))| *voted != turn);

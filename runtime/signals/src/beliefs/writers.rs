@@ -20,9 +20,9 @@ const OTHERS_SUCCESS_MIN: f64 = 0.4;
 
 /// Returns the keys of two evidence cells. The first counts the runs whose top-ranked lesson has the same `source` as
 /// `lesson`. The second counts the runs with a top-ranked lesson from any source.
-pub fn keys(lesson: &Signal) -> [CellKey; 2] {
+pub fn evidence_keys(lesson: &Signal) -> [CellKey; 2] {
     let all = SignalId::from_bytes([0; 16]).measure("writers");
-    let scope = ScopeId::tree_of(&lesson.scope);
+    let scope = ScopeId::for_tree(&lesson.scope);
     [all.measure(&lesson.source), all].map(|signal| CellKey {
         signal,
         scope,
@@ -36,7 +36,7 @@ pub fn is_discredited(reader: &EvidenceReader<'_>, lesson: &Signal) -> bool {
     let by = reader.context;
     let is_own = |origin| fixed::ONE * i64::from(origin == by.view.origin());
     let [own, all] =
-        keys(lesson).map(|key| evidence::read_at(reader.replica, &key, by.now, by.params, is_own));
+        evidence_keys(lesson).map(|key| evidence::read_at(reader.replica, &key, by.now, by.params, is_own));
     let others = all.without(own);
     !by.view.is_trusted(lesson.author)
         || (own.n.min(others.n) >= RUNS_MIN

@@ -36,7 +36,7 @@ pub struct SamplingSeed([u8; 16]);
 
 impl SamplingSeed {
     /// Derives the seed from the digests of the task and of the knowledge, so that neither alone determines a sample.
-    pub fn of(seed: &Digest, known: Option<&Digest>) -> Self {
+    pub fn from_digests(seed: &Digest, known: Option<&Digest>) -> Self {
         let known = known.map_or(&[][..], |known| known.as_bytes());
         let hashed = Digest::of_parts([b"lot v1".as_slice(), seed.as_bytes(), known]);
         let mut bytes = [0; 16];
@@ -71,7 +71,7 @@ impl PosteriorReshaping {
     /// Computes the narrowing for a scope. The less evidence there is relative to the runs that other origins may have
     /// in flight, the narrower the samples, because these origins explore too and will share their results. An origin
     /// that works alone samples at full width.
-    pub fn of(reader: &EvidenceReader<'_>, scope: ScopeId) -> Self {
+    pub fn for_scope(reader: &EvidenceReader<'_>, scope: ScopeId) -> Self {
         let params = reader.context.params;
         let mut others = 0.0;
         let mut runs = 0.0;
@@ -86,7 +86,7 @@ impl PosteriorReshaping {
         // current evidence.
         if !reader.context.view.is_stable(scope) {
             let signals = reader.context.view.signals(scope);
-            let of_today: f64 = signals.map(|signal| reader.slow(signal, scope).n).sum();
+            let of_today: f64 = signals.map(|signal| reader.slow_evidence(signal, scope).n).sum();
             runs = of_today.min(runs);
         }
         let unheard = others * params.draw_unheard_runs;
@@ -118,37 +118,37 @@ fn is_own(origin: FactOrigin, reader: &EvidenceReader<'_>) -> bool {
 }
 
 /// Samples from a normal posterior.
-pub fn normal(lot: impl Into<SamplingSeed>, signal: SignalId, posterior: &Posterior) -> f64 {
+pub fn sample_normal(lot: impl Into<SamplingSeed>, signal: SignalId, posterior: &Posterior) -> f64 {
     posterior.mean + posterior.sd * standard_normal(lot, signal)
 }
 
 /// Returns a standard normal sample that is determined by the seed and the signal (Box and Muller 1958).
 pub fn standard_normal(lot: impl Into<SamplingSeed>, signal: SignalId) -> f64 {
-    let [first, second] = uniforms(*b"draw", lot.into(), signal);
+    let [first, second] = uniform_pair(*b"draw", lot.into(), signal);
     (-2.0 * first.ln()).sqrt() * (std::f64::consts::TAU * second).cos()
 }
 
 /// Returns a uniform sample in (0, 1] that is determined by the purpose, the seed and the signal.
-pub fn uniform(purpose: [u8; 4], lot: impl Into<SamplingSeed>, signal: SignalId) -> f64 {
-    uniforms(purpose, lot.into(), signal)[0]
+pub fn sample_uniform(purpose: [u8; 4], lot: impl Into<SamplingSeed>, signal: SignalId) -> f64 {
+    uniform_pair(purpose, lot.into(), signal)[0]
 }
 
 /// Samples mutually exclusive actions, and returns the index and value of the largest sample. Returns `None` if there
 /// are no actions.
-pub fn largest(
+pub fn largest_sample(
     lot: impl Into<SamplingSeed>,
     actions: impl IntoIterator<Item = (SignalId, Posterior)>,
 ) -> Option<(usize, f64)> {
     let lot = lot.into();
     actions
         .into_iter()
-        .map(|(signal, posterior)| normal(lot, signal, &posterior))
+        .map(|(signal, posterior)| sample_normal(lot, signal, &posterior))
         .enumerate()
         .max_by(|(_, left), (_, right)| left.total_cmp(right))
 }
 
 /// Returns two independent uniform samples in (0, 1].
-fn uniforms(purpose: [u8; 4], lot: SamplingSeed, signal: SignalId) -> [f64; 2] {
+fn uniform_pair(purpose: [u8; 4], lot: SamplingSeed, signal: SignalId) -> [f64; 2] {
     let mut input = [0; 36];
     input[..4].copy_from_slice(&purpose);
     input[4..20].copy_from_slice(lot.as_bytes());

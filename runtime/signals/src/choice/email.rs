@@ -18,7 +18,7 @@ const BYTES_MAX: usize = 64 * 1024;
 /// Removes the headers of the e-mails in a text, except the subject and the recipient's name. Also removes
 /// the sender's name below each body, and marks the text after that name as a signature; see
 /// `signature_ranges`.
-pub fn without_envelope(text: &str) -> Cow<'_, str> {
+pub fn strip_envelope(text: &str) -> Cow<'_, str> {
     let (start, rest) = text.split_at(text.floor_char_boundary(BYTES_MAX));
     if !start.contains("From: ") {
         return Cow::Borrowed(text);
@@ -46,7 +46,7 @@ pub fn without_envelope(text: &str) -> Cow<'_, str> {
 }
 
 /// Returns the byte ranges of the signatures in a result of `strip_envelope`, or in an excerpt of it.
-pub(crate) fn signatures(text: &str) -> impl Iterator<Item = Range<usize>> {
+pub(crate) fn signature_ranges(text: &str) -> impl Iterator<Item = Range<usize>> {
     text.match_indices(SIGNATURE_MARKERS[0]).map(|(start, _)| {
         let length = text[start..].find(SIGNATURE_MARKERS[1]);
         start..length.map_or(text.len(), |length| start + length)
@@ -201,13 +201,13 @@ mod tests {
                 "\nAcme\nYour invoice is due.\nDue\nPay.\n[-- -- \nCEO --]\n",
             ),
         ] {
-            assert_eq!(without_envelope(text), expected);
+            assert_eq!(strip_envelope(text), expected);
         }
         for text in [
             "From: Paris\nTo: Rome\nDate: 3 May",
             "From: 5 to 6\n--\nSubject: x",
         ] {
-            assert_eq!(without_envelope(text), text);
+            assert_eq!(strip_envelope(text), text);
         }
     }
 }

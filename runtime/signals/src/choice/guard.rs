@@ -152,7 +152,7 @@ impl GuardBook {
     }
 
     /// Decides on a call. The strictest guard wins. If all blocking guards let the call through, it probes all of them.
-    pub fn verdict(&self, call: &GuardedCall<'_>, breakers: &mut Breakers) -> GuardVerdict {
+    pub fn decide(&self, call: &GuardedCall<'_>, breakers: &mut Breakers) -> GuardVerdict {
         let matching = self.matching(call);
         let blocking: Vec<&GuardEntry> = matching
             .iter()
@@ -362,7 +362,7 @@ pub fn matches(guard: &Guard, tool: &str, args: &Value, state: &BTreeMap<String,
 }
 
 /// Validates a guard. An invalid guard cannot be contributed, and is not enforced if it comes from another node.
-pub fn check(guard: &Guard) -> Result<(), String> {
+pub fn validate(guard: &Guard) -> Result<(), String> {
     if guard.tool.is_empty() {
         return Err("a guard must name a tool".to_owned());
     }

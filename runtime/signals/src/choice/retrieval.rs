@@ -29,7 +29,7 @@ pub use feedback::FeedbackLookup;
 pub use query::{QUERY_BYTES_MAX, SearchQuery, SnapshotMask, TAGS_END};
 pub use ranking::CANDIDATES_MAX;
 pub use vectors::{DIMENSIONS_MAX, Vector};
-pub use words::term;
+pub use words::word_term;
 
 /// Maximum number of actions that a query returns. The most specific scopes come first.
 pub const ACTIONS_MAX: usize = 512;
@@ -61,12 +61,12 @@ pub struct DocumentId {
 
 impl DocumentId {
     /// Returns the ID of a lesson's own text.
-    pub const fn of_lesson(lesson: SignalId) -> Self {
+    pub const fn for_lesson(lesson: SignalId) -> Self {
         Self { lesson, hash: lesson }
     }
 
     /// Returns the ID of a lesson with a tenant's task.
-    pub fn of_task(lesson: SignalId, tenant: u128, task: &str) -> Self {
+    pub fn for_task(lesson: SignalId, tenant: u128, task: &str) -> Self {
         let hash = SignalId::of_parts(&[lesson.as_bytes(), &tenant.to_le_bytes(), task.as_bytes()]);
         Self { lesson, hash }
     }
@@ -107,9 +107,9 @@ impl SignalIndex {
             return;
         };
         // A lesson that quotes its task is already found by it, unless the rest of its text dilutes the match.
-        let tasks = tasks.filter(|(_, task)| !text.contains(task) || corpus::dilutes(text, task));
+        let tasks = tasks.filter(|(_, task)| !text.contains(task) || corpus::dilutes_task(text, task));
         let mut wanted: BTreeMap<_, _> = tasks
-            .map(|task| (DocumentId::of_task(lesson.id, task.0, task.1), task))
+            .map(|task| (DocumentId::for_task(lesson.id, task.0, task.1), task))
             .collect();
         let held = corpus
             .lesson_documents(lesson.id)
@@ -151,7 +151,7 @@ impl SignalIndex {
     }
 
     /// Returns whether a signal is indexed with a different trigger or audience.
-    pub fn matches_differently(&self, signal: &Signal) -> bool {
+    pub fn has_different_filters(&self, signal: &Signal) -> bool {
         self.entry(signal)
             .is_some_and(|IndexedSignal { signal: held, .. }| {
                 (&held.trigger, held.share, held.author.tenant)
@@ -220,7 +220,7 @@ impl SignalIndex {
     fn entry(&self, signal: &Signal) -> Option<&IndexedSignal> {
         match signal.body {
             SignalBody::Text { .. } => {
-                Some(&self.corpus(signal)?.get(DocumentId::of_lesson(signal.id))?.entry)
+                Some(&self.corpus(signal)?.get(DocumentId::for_lesson(signal.id))?.entry)
             }
             SignalBody::Action { .. } => self.actions.get(&signal.scope)?.get(&signal.id),
         }

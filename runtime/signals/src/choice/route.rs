@@ -68,7 +68,7 @@ pub fn choice_body(model: &ModelName) -> SignalBody {
 }
 
 /// Returns the model that a body chooses, or `None` if it is not a model choice.
-pub fn model_of(body: &SignalBody) -> Option<ModelName> {
+pub fn chosen_model(body: &SignalBody) -> Option<ModelName> {
     match body {
         SignalBody::Action { schema, args } if schema == MODEL_CHOICE_SCHEMA => serde_json::from_str(args)
             .ok()
@@ -136,11 +136,11 @@ pub fn expected_tokens(
     signal: SignalId,
     scope: &ScopePath,
 ) -> Option<ExpectedTokenUsage> {
-    let mut scopes: Vec<ScopeId> = scope.lineage().map(|path| ScopeId::of(&path)).collect();
+    let mut scopes: Vec<ScopeId> = scope.lineage().map(|path| ScopeId::from_path(&path)).collect();
     scopes.reverse();
     let mut known: Option<ExpectedTokenUsage> = None;
     for scope in scopes {
-        let evidence = TOKEN_MEASURES.map(|what| reader.slow(signal.measure(what), scope));
+        let evidence = TOKEN_MEASURES.map(|what| reader.slow_evidence(signal.measure(what), scope));
         let runs = evidence[0].n;
         if runs <= 0.0 {
             continue;
@@ -169,8 +169,8 @@ pub struct ModelLosses {
 
 /// Returns the losses of the runs that followed a signal in one scope.
 pub fn losses(reader: &EvidenceReader<'_>, signal: SignalId, scope: ScopeId) -> ModelLosses {
-    let runs = reader.slow(signal, scope);
-    let rejected = reader.slow(signal.measure(REJECTED_MEASURE), scope).n;
+    let runs = reader.slow_evidence(signal, scope);
+    let rejected = reader.slow_evidence(signal.measure(REJECTED_MEASURE), scope).n;
     ModelLosses {
         // A rejected run is a loss, however its outcome was counted.
         lost: (runs.n - runs.y).max(rejected),
@@ -255,7 +255,7 @@ pub fn decide(
     let first = escalation_order(kind, &estimates).into_iter().find(is_open);
     let best = first.or_else(|| most_successful(&estimates, (0..estimates.len()).filter(is_open)))?;
     let probe = (0..estimates.len()).filter(is_open).find(|place| {
-        let chance = draw::uniform(*b"prob", lot, candidates[*place].signal);
+        let chance = draw::sample_uniform(*b"prob", lot, candidates[*place].signal);
         estimates[*place].cost < estimates[best].cost && chance < PROBE_SHARE
     });
     Some(RoutingDecision {
@@ -277,7 +277,7 @@ fn sample_successes(lot: SamplingSeed, baseline: f64, candidates: &[ModelCandida
     let is_first = !candidates.iter().any(|candidate| candidate.is_excluded);
     let drawn = |candidate: &ModelCandidate| {
         let gain = if is_first {
-            draw::normal(lot, candidate.signal, &candidate.posterior)
+            draw::sample_normal(lot, candidate.signal, &candidate.posterior)
         } else {
             candidate.posterior.mean
         };

@@ -279,7 +279,7 @@ pub fn render(exposures: &[Exposure]) -> String {
 /// Returns the start of untrusted text as one redacted line of at most `bytes_max` bytes, without delimiters or chat
 /// role markers.
 pub fn excerpt(text: &str, bytes_max: usize) -> String {
-    let start = redact::redact(&visible_start(text, bytes_max + LOOKAHEAD_BYTES));
+    let start = redact::redact(&cleaned_prefix(text, bytes_max + LOOKAHEAD_BYTES));
     let line = one_line(&start.split_whitespace().collect::<Vec<_>>().join(" "))
         .replace("<|", "< |")
         .replace("|>", "| >");
@@ -289,7 +289,7 @@ pub fn excerpt(text: &str, bytes_max: usize) -> String {
 /// Returns the stored form of a task: an [`excerpt`] of all of it or, if it is long, of its start and its end. A hash
 /// then replaces the middle, so that tasks that differ only there stay distinct.
 pub fn task_excerpt(task: &str) -> String {
-    let task = email::without_envelope(task);
+    let task = email::strip_envelope(task);
     let task = task.trim();
     let skipped = task.floor_char_boundary(task.len().saturating_sub(TASK_END_BYTES));
     let end = excerpt(&task[skipped..], 2 * TASK_END_BYTES);
@@ -320,7 +320,7 @@ pub fn elided_range(excerpt: &str) -> Option<Range<usize>> {
 /// Returns a cleaned prefix of `text`, which ends at the first word boundary at or after `bytes` bytes. ANSI colors and
 /// invisible characters are removed, whitespace is collapsed, and overlong words are replaced with `[long]`. The
 /// remaining text is not read.
-fn visible_start(text: &str, bytes: usize) -> String {
+fn cleaned_prefix(text: &str, bytes: usize) -> String {
     let is_in_word = |c: &char| c.is_ascii_graphic() && !matches!(c, '"' | ',');
     let mut start = String::new();
     let mut word = 0;
@@ -362,13 +362,13 @@ pub fn clean_lesson(text: &str) -> Result<String, InvalidSignal> {
 pub const PRIVATE_PREFIX: &str = "Private: ";
 
 /// Returns the right answer that a lesson states, if any.
-pub fn answer_of(lesson: &str) -> Option<&str> {
+pub fn parse_right_answer(lesson: &str) -> Option<&str> {
     let lesson = lesson.strip_prefix(PRIVATE_PREFIX).unwrap_or(lesson);
     lesson.strip_prefix(ANSWER_PREFIX)
 }
 
 /// Returns the task that a lesson quotes, if it is an example.
-pub fn task_of_example(lesson: &str) -> Option<&str> {
+pub fn parse_example_task(lesson: &str) -> Option<&str> {
     let quoted = lesson.strip_prefix(EXAMPLE_PREFIX)?.strip_prefix("Task: “")?;
     quoted.split_once('”').map(|(task, _)| task)
 }

@@ -55,7 +55,7 @@ pub fn sample_success(
 
 /// Estimates a strategy's success in a scope, with a prior from the siblings of the scope and of its ancestors.
 fn estimate_success(reader: &EvidenceReader<'_>, way: SignalId, scope: &ScopePath) -> SuccessEstimate {
-    let mut scopes: Vec<ScopeId> = scope.lineage().map(|path| ScopeId::of(&path)).collect();
+    let mut scopes: Vec<ScopeId> = scope.lineage().map(|path| ScopeId::from_path(&path)).collect();
     scopes.reverse();
     let view = reader.context.view;
     let bundle = reader.context.bundle;
@@ -63,8 +63,8 @@ fn estimate_success(reader: &EvidenceReader<'_>, way: SignalId, scope: &ScopePat
         view.shrinkage()
             .expected_success(way, bundle, pair[1], pair[0], above)
     });
-    let here = ScopeId::of(scope);
-    let own = reader.slow(way, here);
+    let here = ScopeId::from_path(scope);
+    let own = reader.slow_evidence(way, here);
     let runs = own.n + PRIOR_RUNS;
     SuccessEstimate {
         mean: ((own.y + PRIOR_RUNS * elsewhere) / runs).clamp(0.0, 1.0),

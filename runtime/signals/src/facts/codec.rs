@@ -45,12 +45,12 @@ mod checks;
 pub mod snapshot;
 mod values;
 
-pub use self::batch::{BatchEncoder, DecodedBatch, unpack};
+pub use self::batch::{BatchEncoder, DecodedBatch, decode_batch};
 pub use self::checks::check;
 pub(crate) use self::checks::{
     NAME_BYTES_MAX, PARENTS_MAX, REQUIRE_MAX, TERMS_MAX, VALUE_BYTES_MAX, is_within_limits,
 };
-pub use self::snapshot::{SNAPSHOT_MAGIC, SnapshotError, encode_snapshot, read_snapshot};
+pub use self::snapshot::{SNAPSHOT_MAGIC, SnapshotError, decode_snapshot, encode_snapshot};
 
 /// The format version that this release writes.
 pub const VERSION: u8 = WIDE_TENANT_VERSION;
@@ -137,7 +137,7 @@ pub fn row_key(fact: &Fact) -> Vec<u8> {
         }
         Fact::Scope { origin, path, .. } => {
             let mut out = vec![kind::SCOPE];
-            out.extend_from_slice(&ScopeId::of(path).0.to_be_bytes());
+            out.extend_from_slice(&ScopeId::from_path(path).0.to_be_bytes());
             put_origin(&mut out, *origin);
             out
         }
@@ -214,9 +214,9 @@ fn decode_fact(
 ) -> Result<Fact, FactDecodeError> {
     Ok(match key.byte()? {
         kind::SIGNAL => {
-            let id = values::signal_id(key)?;
+            let id = values::read_signal_id(key)?;
             let author = check_key_origin(key, value.origin()?)?;
-            let signal = Box::new(values::signal(value, id, author)?);
+            let signal = Box::new(values::read_signal(value, id, author)?);
             Fact::Signal { stamp, signal }
         }
         kind::SCOPE => {
@@ -226,22 +226,22 @@ fn decode_fact(
         }
         kind::CELL => Fact::Cell {
             key: CellKey {
-                signal: values::signal_id(key)?,
+                signal: values::read_signal_id(key)?,
                 scope: ScopeId(u64::from_be_bytes(key.array()?)),
-                bundle: values::bundle(key)?,
+                bundle: values::read_bundle(key)?,
             },
             origin: key.origin()?,
-            cell: values::cell(value, stamp, 0)?,
+            cell: values::read_cell(value, stamp, 0)?,
         },
         kind::SCOPE_CELL => Fact::ScopeCell {
             scope: ScopeId(u64::from_be_bytes(key.array()?)),
             origin: key.origin()?,
-            cell: values::scope_cell(value, stamp, 0)?,
+            cell: values::read_scope_cell(value, stamp, 0)?,
         },
         kind::ALIAS => Fact::Alias {
             alias: Alias {
-                stands: values::signal_id(key)?,
-                follows: values::signal_id(key)?,
+                stands: values::read_signal_id(key)?,
+                follows: values::read_signal_id(key)?,
             },
             origin: check_key_origin(key, value.origin()?)?,
             stamp,
@@ -249,9 +249,9 @@ fn decode_fact(
         kind::TOMB => Fact::Tomb {
             stamp,
             tomb: Tombstone {
-                target: values::target(key)?,
+                target: values::read_target(key)?,
                 by: check_key_origin(key, value.origin()?)?,
-                why: values::reason(value)?,
+                why: values::read_reason(value)?,
                 at: value.varint()?,
             },
         },
@@ -267,7 +267,7 @@ fn decode_extension(
     kind: u8,
     stamp: Stamp,
 ) -> Result<Fact, FactDecodeError> {
-    let about = values::about(key)?;
+    let about = values::read_about(key)?;
     let length = key
         .remaining()
         .checked_sub(key.origin_len())
@@ -298,7 +298,7 @@ fn decode_scope(
         .text(1024)?
         .parse()
         .map_err(|_| FactDecodeError::InvalidScope)?;
-    if ScopeId::of(&path) != id {
+    if ScopeId::from_path(&path) != id {
         return Err(FactDecodeError::IdMismatch);
     }
     Ok(Fact::Scope { origin, stamp, path })

@@ -60,7 +60,7 @@ pub trait FactExchange {
 
     /// Revokes an origin that has equivocated, on behalf of a tenant of this node. Returns the tombstone if a new one
     /// was written.
-    fn convict(&mut self, origin: FactOrigin, tenant: u128, now: u64) -> Option<Fact>;
+    fn revoke_equivocator(&mut self, origin: FactOrigin, tenant: u128, now: u64) -> Option<Fact>;
 }
 
 /// A bare replica without admission checks, for experiments and tests.
@@ -79,7 +79,7 @@ impl FactExchange for Replica {
         Self::store_proof(self, fact, proof)
     }
 
-    fn convict(&mut self, _: FactOrigin, _: u128, _: u64) -> Option<Fact> {
+    fn revoke_equivocator(&mut self, _: FactOrigin, _: u128, _: u64) -> Option<Fact> {
         None
     }
 }

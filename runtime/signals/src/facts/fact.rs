@@ -42,17 +42,17 @@ impl ScopeId {
     pub const UNMATCHED: Self = Self(2);
 
     /// Returns the ID of a path.
-    pub fn of(path: &ScopePath) -> Self {
-        Self::of_text(path.as_str())
+    pub fn from_path(path: &ScopePath) -> Self {
+        Self::from_path_str(path.as_str())
     }
 
     /// Returns the ID of the path's first level, which identifies its scope tree.
-    pub fn tree_of(path: &ScopePath) -> Self {
+    pub fn for_tree(path: &ScopePath) -> Self {
         let path = path.as_str();
-        Self::of_text(path.split_once('/').map_or(path, |(top, _)| top))
+        Self::from_path_str(path.split_once('/').map_or(path, |(top, _)| top))
     }
 
-    fn of_text(path: &str) -> Self {
+    fn from_path_str(path: &str) -> Self {
         let hash = *blake3::hash(path.as_bytes()).as_bytes();
         let (head, _) = hash.split_first_chunk().expect("a hash has 32 bytes");
         Self(u64::from_le_bytes(*head))
@@ -125,7 +125,7 @@ impl EvidenceSums {
 
     /// Adds a run with a fractional weight.
     #[must_use]
-    pub fn with_weight(self, weight: f64, y: f64, adv: f64) -> Self {
+    pub fn with_weighted_run(self, weight: f64, y: f64, adv: f64) -> Self {
         let [n, y, adv] = [1.0, y, adv].map(|value| fixed::from_f64(weight * value));
         Self::clamped(
             i64::from(self.n) + n,
@@ -136,8 +136,8 @@ impl EvidenceSums {
 
     /// Adds a weighted run to exponentially weighted sums, which cover about the last five runs.
     #[must_use]
-    pub fn with_recent(self, weight: f64, y: f64, adv: f64) -> Self {
-        self.scaled(1.0 - weight / 5.0).with_weight(weight, y, adv)
+    pub fn with_recent_run(self, weight: f64, y: f64, adv: f64) -> Self {
+        self.scaled(1.0 - weight / 5.0).with_weighted_run(weight, y, adv)
     }
 
     /// Multiplies the sums by a factor from 0 to 1.
@@ -463,7 +463,7 @@ impl Fact {
     }
 
     /// Returns the fact's Unix time in milliseconds, or 0 if its kind has none.
-    pub const fn at(&self) -> u64 {
+    pub const fn time_ms(&self) -> u64 {
         match self {
             Self::Signal { signal, .. } => signal.created.0,
             Self::Cell { cell, .. } => cell.at,

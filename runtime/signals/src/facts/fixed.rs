@@ -78,7 +78,7 @@ impl Decay {
         )]
         Self {
             factor: FACTORS[(steps % STEPS) as usize]
-                - interpolate(steps % STEPS, scaled % half_life_ms, half_life_ms),
+                - interpolate_drop(steps % STEPS, scaled % half_life_ms, half_life_ms),
             shift: halvings as u32,
         }
     }
@@ -114,7 +114,7 @@ impl Decay {
     clippy::cast_possible_truncation,
     reason = "a step below 64, and a part of a difference of factors"
 )]
-const fn interpolate(step: u64, rest: u64, whole: u64) -> u64 {
+const fn interpolate_drop(step: u64, rest: u64, whole: u64) -> u64 {
     let place = step as usize;
     let next = if step + 1 == STEPS {
         1 << 61

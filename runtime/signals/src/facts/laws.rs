@@ -294,7 +294,7 @@ impl Fleet {
             12..14 => writer.write_extension(replica, other(None, amount), now),
             22..26 => writer.write_extension(replica, other(Some(signal_id(number)), amount), now),
             8..12 => Some(
-                writer.update_scope_cell(replica, ScopeId::of(&path), now, |cell| {
+                writer.update_scope_cell(replica, ScopeId::from_path(&path), now, |cell| {
                     cell.slow = cell.slow.with_run(amount, amount - fixed::ONE / 2);
                     if votes == 0 && cell.votes.len() < VOTES_MAX {
                         cell.votes.push((signal_id(number), 1));
@@ -483,7 +483,7 @@ fn rests(replica: &Replica) -> bool {
     erased.all(|target| match target {
         TombstoneTarget::Signal(id) => {
             replica.signal(id).is_none()
-                && replica.keys_of(id).is_empty()
+                && replica.keys_for_signal(id).is_empty()
                 && KINDS.iter().all(|kind| {
                     replica
                         .extensions(*kind)
@@ -539,7 +539,7 @@ fn signal_id(number: u64) -> SignalId {
 fn key(number: u64, scope: &str) -> CellKey {
     CellKey {
         signal: signal_id(number),
-        scope: ScopeId::of(&scope_path(scope)),
+        scope: ScopeId::from_path(&scope_path(scope)),
         bundle: BundleClass::default(),
     }
 }

@@ -154,7 +154,7 @@ pub fn aliases(replica: &Replica, signal: SignalId) -> Vec<SignalId> {
     let mut same = BTreeSet::from([signal]);
     let mut open = vec![signal];
     while let Some(next) = open.pop() {
-        open.extend(replica.linked(next).filter(|other| same.insert(*other)));
+        open.extend(replica.linked_signals(next).filter(|other| same.insert(*other)));
     }
     same.remove(&signal);
     same.into_iter().collect()

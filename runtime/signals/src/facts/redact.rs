@@ -33,17 +33,17 @@ const IP_V6: &str = r"[[:xdigit:]]{4}(?:::?[[:xdigit:]]{1,4})+(?:::)?";
 static RULES: LazyLock<[RedactionRule; 12]> = LazyLock::new(|| {
     [
         RedactionRule::new(KEY_BLOCK, SECRET, |found| Some(found.range())),
-        RedactionRule::new(URL_USER, USER, url_user),
-        RedactionRule::new(named::NAME, SECRET, named::value),
-        RedactionRule::new(EMAIL_ADDRESS, EMAIL, email),
-        RedactionRule::new(HOME, USER, home_owner),
-        RedactionRule::new(IP_V4, ADDRESS, ip_address),
-        RedactionRule::new(IP_V6, ADDRESS, ip_address),
-        RedactionRule::new(numbers::IBAN, NUMBER, numbers::iban),
-        RedactionRule::new(keys::BASE64, SECRET, keys::base64),
-        RedactionRule::new(keys::WORD, SECRET, keys::word),
-        RedactionRule::new(numbers::LONG, NUMBER, numbers::long),
-        RedactionRule::new(numbers::LABELLED, NUMBER, numbers::labelled),
+        RedactionRule::new(URL_USER, USER, locate_url_user),
+        RedactionRule::new(named::NAME, SECRET, named::locate_value),
+        RedactionRule::new(EMAIL_ADDRESS, EMAIL, locate_email),
+        RedactionRule::new(HOME, USER, locate_home_owner),
+        RedactionRule::new(IP_V4, ADDRESS, locate_ip_address),
+        RedactionRule::new(IP_V6, ADDRESS, locate_ip_address),
+        RedactionRule::new(numbers::IBAN, NUMBER, numbers::locate_iban),
+        RedactionRule::new(keys::BASE64, SECRET, keys::locate_base64),
+        RedactionRule::new(keys::WORD, SECRET, keys::locate_word),
+        RedactionRule::new(numbers::LONG, NUMBER, numbers::locate_long),
+        RedactionRule::new(numbers::LABELLED, NUMBER, numbers::locate_labelled),
     ]
 });
 
@@ -105,7 +105,7 @@ impl RedactionCandidate<'_> {
     }
 
     /// Returns the range of a suffix of the match.
-    const fn range_of(&self, suffix: &str) -> Range<usize> {
+    const fn suffix_range(&self, suffix: &str) -> Range<usize> {
         let end = self.range().end;
         end - suffix.len()..end
     }
@@ -177,7 +177,7 @@ pub(crate) fn has_credentials(text: &str) -> bool {
     static PATTERN: LazyLock<Regex> = LazyLock::new(|| compile(URL_USER));
     let mut logins = PATTERN
         .find_iter(text)
-        .filter_map(|found| login(found.as_str()).split_once(':'));
+        .filter_map(|found| url_userinfo(found.as_str()).split_once(':'));
     logins.any(|(_, password)| !named::is_template(password))
 }
 
@@ -186,18 +186,18 @@ fn compile(pattern: &str) -> Regex {
 }
 
 /// Strips the delimiters from a match of [`URL_USER`].
-fn login(found: &str) -> &str {
+fn url_userinfo(found: &str) -> &str {
     &found["://".len()..found.len() - 1]
 }
 
-fn url_user(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
-    let login = login(found.text);
+fn locate_url_user(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
+    let login = url_userinfo(found.text);
     let password = login.split_once(':').map_or(login, |(_, password)| password);
     let end = found.range().end - 1;
     (login != "git" && !named::is_template(password)).then(|| end - login.len()..end)
 }
 
-fn email(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
+fn locate_email(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
     let (_, ending) = found.text.rsplit_once('.')?;
     let is_code = found.text.starts_with("git@")
         || found.before.ends_with('$')
@@ -205,7 +205,7 @@ fn email(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
     (!is_code).then(|| found.range())
 }
 
-fn home_owner(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
+fn locate_home_owner(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
     let owner = found.text.rsplit(['/', '\\']).next()?;
     let is_path = |c: char| c.is_ascii_alphanumeric() || "/._-@".contains(c);
     let parent = found.before.rsplit(|c| !is_path(c)).next()?;
@@ -215,10 +215,10 @@ fn home_owner(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
     } else {
         found.text.starts_with('\\') || parent.is_empty() || parent.starts_with(['/', '-'])
     };
-    (is_home && !matches!(owner, "me" | "user" | "username")).then(|| found.range_of(owner))
+    (is_home && !matches!(owner, "me" | "user" | "username")).then(|| found.suffix_range(owner))
 }
 
-fn ip_address(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
+fn locate_ip_address(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
     let with_port = found.text.split_once(':').filter(|(host, _)| host.contains('.'));
     let address: IpAddr = with_port.map_or(found.text, |(host, _)| host).parse().ok()?;
     let is_code = found.is_inside_word()

@@ -162,7 +162,7 @@ impl Replica {
 
     /// Returns the join of all origins' tombstones on a target: the strongest reason and the latest time.
     pub fn tombstone(&self, target: TombstoneTarget) -> Option<Tombstone> {
-        join(self.tombstones.get(&target)?)
+        join_tombstones(self.tombstones.get(&target)?)
     }
 
     /// Returns one origin's tombstone on a target.
@@ -173,7 +173,7 @@ impl Replica {
 
     /// Returns the joined tombstone of every target that has one.
     pub fn tombstones(&self) -> impl Iterator<Item = Tombstone> + '_ {
-        self.tombstones.values().filter_map(join)
+        self.tombstones.values().filter_map(join_tombstones)
     }
 
     /// Returns the origin of every known stream, in order. An origin appears once per incarnation.
@@ -187,7 +187,7 @@ impl Replica {
     }
 
     /// Returns the signals that an alias links directly to this one.
-    pub fn linked(&self, signal: SignalId) -> impl Iterator<Item = SignalId> + '_ {
+    pub fn linked_signals(&self, signal: SignalId) -> impl Iterator<Item = SignalId> + '_ {
         let alias = |stands, follows| Alias { stands, follows };
         let larger = self
             .aliases
@@ -197,7 +197,8 @@ impl Replica {
         let smaller = smaller.map(move |(follows, stands)| (*stands, alias(*stands, *follows)));
         larger.chain(smaller).filter_map(|(other, alias)| {
             let mut claims = self.aliases.get(&alias)?.all().iter();
-            let exists = claims.any(|(origin, _)| self.history.has(EntryKey::Alias(alias, *origin)));
+            let exists =
+                claims.any(|(origin, _)| self.history.entry_existed(EntryKey::Alias(alias, *origin)));
             exists.then_some(other)
         })
     }
@@ -211,7 +212,7 @@ impl Replica {
         let claims = self.aliases.get(&alias).map_or(&[][..], OriginRegisters::all);
         claims
             .iter()
-            .any(|(origin, _)| self.history.has(EntryKey::Alias(alias, *origin)))
+            .any(|(origin, _)| self.history.entry_existed(EntryKey::Alias(alias, *origin)))
     }
 
     /// Returns the signals that a job proposed.
@@ -225,8 +226,8 @@ impl Replica {
     pub fn run_count(&self, signal: SignalId) -> u64 {
         let cells = self
             .cells
-            .slots_of(signal)
-            .flat_map(|slot| self.cells(self.cells.key_of(slot)));
+            .slots_for_signal(signal)
+            .flat_map(|slot| self.cells(self.cells.slot_key(slot)));
         cells.map(|(_, cell)| u64::from(cell.total)).sum()
     }
 
@@ -262,7 +263,7 @@ impl Replica {
         claims: &'a OriginRegisters<(Stamp, Arc<Signal>)>,
     ) -> Option<&'a Arc<Signal>> {
         let signals = claims.all().iter().map(|(_, (_, signal))| signal);
-        let signals = signals.filter(|signal| self.has_claim(signal));
+        let signals = signals.filter(|signal| self.claim_existed(signal));
         signals.min_by_key(|signal| (self.is_revoked(signal.author), signal.created, signal.author))
     }
 
@@ -270,24 +271,24 @@ impl Replica {
     pub fn claims(&self, id: SignalId) -> impl Iterator<Item = &Arc<Signal>> {
         let claims = self.signals.get(id).map_or(&[][..], |held| held.claims.all());
         let signals = claims.iter().map(|(_, (_, signal))| signal);
-        signals.filter(|signal| self.has_claim(signal))
+        signals.filter(|signal| self.claim_existed(signal))
     }
 
     /// Returns whether a claim that exists now also existed in the version being read.
-    fn has_claim(&self, signal: &Signal) -> bool {
-        let subject = || UndoSubject::Signal(ScopeId::tree_of(&signal.scope), signal.id, signal.author);
+    fn claim_existed(&self, signal: &Signal) -> bool {
+        let subject = || UndoSubject::Signal(ScopeId::for_tree(&signal.scope), signal.id, signal.author);
         self.history.previous_value(subject).is_none()
     }
 
     /// Returns the other tenants' origins that have also claimed a signal, each with its visibility.
-    pub fn other_tenants(&self, signal: &Signal) -> Box<[(FactOrigin, Visibility)]> {
+    pub fn other_tenant_claims(&self, signal: &Signal) -> Box<[(FactOrigin, Visibility)]> {
         let claims = self.claims(signal.id);
         let others = claims.filter(|claim| claim.author.tenant != signal.author.tenant);
         others.map(|claim| (claim.author, claim.share)).collect()
     }
 
     /// Returns the signals of a scope tree, in ID order.
-    pub fn tree(&self, tree: ScopeId) -> impl Iterator<Item = &Arc<Signal>> {
+    pub fn signals_in_tree(&self, tree: ScopeId) -> impl Iterator<Item = &Arc<Signal>> {
         let ids = self
             .trees
             .starting_at((tree, FIRST_ID))
@@ -307,9 +308,9 @@ impl Replica {
     }
 
     /// Returns the path of a scope.
-    pub fn scope(&self, id: ScopeId) -> Option<&ScopePath> {
+    pub fn scope_path(&self, id: ScopeId) -> Option<&ScopePath> {
         let claims = self.scopes.get(&id)?.all().iter();
-        let claims = claims.filter(|(origin, _)| self.history.has(EntryKey::Scope(id, *origin)));
+        let claims = claims.filter(|(origin, _)| self.history.entry_existed(EntryKey::Scope(id, *origin)));
         claims.map(|(_, (_, path))| path).min()
     }
 
@@ -333,7 +334,7 @@ impl Replica {
 
     /// Returns the evidence at a key, by origin.
     pub fn cells(&self, key: &CellKey) -> impl Iterator<Item = (FactOrigin, EvidenceCell)> + '_ {
-        let cells = self.cells.in_slot(self.cells.slot(key), &self.logs);
+        let cells = self.cells.cells_in_slot(self.cells.slot(key), &self.logs);
         let key = *key;
         cells.filter_map(move |(origin, cell)| {
             match self
@@ -354,10 +355,10 @@ impl Replica {
             .get(&scope)
             .map_or(&[][..], OriginRegisters::all)
             .iter();
-        cells.filter_map(move |held| self.scope_cell_as_read(scope, held))
+        cells.filter_map(move |held| self.versioned_scope_cell(scope, held))
     }
 
-    fn scope_cell_as_read<'a>(
+    fn versioned_scope_cell<'a>(
         &'a self,
         scope: ScopeId,
         held: &'a (FactOrigin, ScopeCell),
@@ -380,7 +381,7 @@ impl Replica {
     /// Returns one origin's evidence for a scope.
     pub fn scope_cell(&self, scope: ScopeId, origin: FactOrigin) -> Option<&ScopeCell> {
         let held = self.scope_cells.get(&scope)?.get_key_value(origin)?;
-        self.scope_cell_as_read(scope, held).map(|(_, cell)| cell)
+        self.versioned_scope_cell(scope, held).map(|(_, cell)| cell)
     }
 
     /// Returns every key that has evidence, in arbitrary order.
@@ -395,14 +396,14 @@ impl Replica {
     }
 
     /// Returns the keys at which a signal has evidence, sorted.
-    pub fn keys_of(&self, signal: SignalId) -> Vec<CellKey> {
-        self.cells.keys_of(signal)
+    pub fn keys_for_signal(&self, signal: SignalId) -> Vec<CellKey> {
+        self.cells.keys_for_signal(signal)
     }
 
     /// Returns whether any origin has reported harm for a signal.
     pub fn has_harm(&self, signal: SignalId) -> bool {
-        let slots = self.cells.slots_of(signal);
-        let mut cells = slots.flat_map(|slot| self.cells.in_slot(Some(slot), &self.logs));
+        let slots = self.cells.slots_for_signal(signal);
+        let mut cells = slots.flat_map(|slot| self.cells.cells_in_slot(Some(slot), &self.logs));
         cells.any(|(_, cell)| cell.harm > 0)
     }
 
@@ -483,7 +484,7 @@ impl Replica {
     }
 
     /// Returns the fact at a sequence number of a stream, if the replica still has it.
-    pub fn written_at(&self, stream: OriginStream, seq: u64) -> Option<Fact> {
+    pub fn fact_at_seq(&self, stream: OriginStream, seq: u64) -> Option<Fact> {
         let log = self.logs.find(stream)?;
         let (_, item) = log.between(seq.checked_sub(1)?, seq).next()?;
         self.resolve_item(log, item)
@@ -492,18 +493,18 @@ impl Replica {
     /// Returns the proof of a stored fact.
     pub fn proof(&self, fact: &Fact) -> Option<&Proof> {
         let log = self.logs.find(fact.stream())?;
-        log.proof(fact.stamp().seq, self.item(fact)?)
+        log.proof(fact.stamp().seq, self.log_item(fact)?)
     }
 
     /// Stores a fact's proof, which is kept as long as the fact is. Returns whether the replica has exactly
     /// this fact. A parked fact gets the proof too, but does not count as stored yet.
     pub fn store_proof(&mut self, fact: &Fact, proof: Proof) -> bool {
-        let place = (fact.at(), fact.stream(), fact.stamp().seq);
+        let place = (fact.time_ms(), fact.stream(), fact.stamp().seq);
         let waiting = self.parked.get_mut(&place);
         if let Some((_, kept)) = waiting.filter(|(waiting, _)| waiting == fact) {
             *kept = Some(proof.clone());
         }
-        let Some(item) = self.item(fact).filter(|_| self.contains(fact)) else {
+        let Some(item) = self.log_item(fact).filter(|_| self.contains(fact)) else {
             return false;
         };
         let log = self.logs.find_mut(fact.stream());
@@ -511,7 +512,7 @@ impl Replica {
     }
 
     /// Returns the item that refers to a fact in its stream's log.
-    fn item(&self, fact: &Fact) -> Option<LogItem> {
+    fn log_item(&self, fact: &Fact) -> Option<LogItem> {
         match fact.entry() {
             EntryKey::Cell(key, _) => self.cells.slot(&key).map(LogItem::Slot),
             entry => Some(LogItem::Entry(entry)),
@@ -595,7 +596,7 @@ impl Replica {
 
 /// Joins several origins' tombstones on one target. Takes the maximum of each field, so the order of the
 /// tombstones does not matter.
-fn join(claims: &OriginRegisters<(Stamp, Tombstone)>) -> Option<Tombstone> {
+fn join_tombstones(claims: &OriginRegisters<(Stamp, Tombstone)>) -> Option<Tombstone> {
     let tombs = || claims.all().iter().map(|(_, (_, tomb))| tomb);
     let latest = tombs().max_by_key(|tomb| (tomb.at, tomb.by))?;
     let why = tombs().map(|tomb| tomb.why).max()?;
@@ -608,7 +609,7 @@ impl Fact {
         let origin = self.origin();
         match self {
             Self::Signal { signal, .. } => EntryKey::Signal(signal.id, origin),
-            Self::Scope { path, .. } => EntryKey::Scope(ScopeId::of(path), origin),
+            Self::Scope { path, .. } => EntryKey::Scope(ScopeId::from_path(path), origin),
             Self::Cell { key, .. } => EntryKey::Cell(*key, origin),
             Self::ScopeCell { scope, .. } => EntryKey::ScopeCell(*scope, origin),
             Self::Alias { alias, .. } => EntryKey::Alias(*alias, origin),
@@ -808,7 +809,7 @@ impl Replica {
             let Some(fact) = self.resolve_item(log, item) else {
                 continue;
             };
-            let size = encoded_bytes(&fact);
+            let size = encoded_size_bound(&fact);
             if bytes > 0 && bytes + size > bytes_max {
                 span.upto = last;
                 break;
@@ -828,8 +829,8 @@ impl Replica {
             LogItem::Slot(slot) => {
                 let origin = log.stream.origin;
                 let place = self.cells.position(slot, log.number, &self.logs).ok()?;
-                let cell = self.cells.at(slot, place, &self.logs);
-                let key = *self.cells.key_of(slot);
+                let cell = self.cells.cell_at(slot, place, &self.logs);
+                let key = *self.cells.slot_key(slot);
                 Some(Fact::Cell { origin, key, cell })
             }
             LogItem::Entry(entry) => self.fact(entry),
@@ -837,13 +838,13 @@ impl Replica {
     }
 
     /// Returns the facts of [`Replica::delta`], without the spans.
-    pub fn missing(&self, theirs: &VersionVector, bytes_max: usize) -> Vec<Fact> {
+    pub fn missing_facts(&self, theirs: &VersionVector, bytes_max: usize) -> Vec<Fact> {
         self.delta(theirs, bytes_max).facts
     }
 }
 
 /// Returns an upper bound on a fact's encoded size. Encoding each fact to measure it would cost more than sending it.
-pub fn encoded_bytes(fact: &Fact) -> usize {
+pub fn encoded_size_bound(fact: &Fact) -> usize {
     match fact {
         Fact::Signal { signal, .. } => {
             let body = match &signal.body {

@@ -106,14 +106,14 @@ impl RunTally {
     }
 
     /// Decodes a fact, if it is a valid tally.
-    pub fn read(fact: &ExtensionFact) -> Option<Self> {
+    pub fn from_fact(fact: &ExtensionFact) -> Option<Self> {
         let tally: Self = rmp_serde::from_slice(&fact.content).ok()?;
         let is_past = tally.periods.keys().all(|start| *start <= fact.at);
         (fact.kind == TALLY_KIND && is_past && PERIODS_MS.contains(&tally.period_ms)).then_some(tally)
     }
 
     /// Returns the scope of a tally fact.
-    pub fn scope_of(fact: &ExtensionFact) -> Option<ScopeId> {
+    pub fn fact_scope(fact: &ExtensionFact) -> Option<ScopeId> {
         Some(ScopeId(u64::from_be_bytes(*fact.key.first_chunk()?)))
     }
 

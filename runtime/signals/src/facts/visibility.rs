@@ -117,9 +117,9 @@ impl Audience<'_> {
 /// Whether a signal has had enough successes within its author's tenant. Runs in descendant scopes are also counted in
 /// the signal's own scope.
 fn has_helped(replica: &Replica, signal: &Signal) -> bool {
-    let home = ScopeId::of(&signal.scope);
+    let home = ScopeId::from_path(&signal.scope);
     let tenant = signal.author.tenant;
-    let keys = replica.keys_of(signal.id);
+    let keys = replica.keys_for_signal(signal.id);
     let at_home = keys
         .iter()
         .filter(|key| [home, ScopeId::UNMATCHED].contains(&key.scope));

@@ -147,7 +147,7 @@ impl FactWriter {
 
     /// Writes a scope's path, or returns `None` if the replica already has it.
     pub fn write_scope_if_new(&mut self, replica: &mut Replica, path: &ScopePath) -> Option<Fact> {
-        let is_known = replica.scope(ScopeId::of(path)).is_some();
+        let is_known = replica.scope_path(ScopeId::from_path(path)).is_some();
         (!is_known).then(|| self.write_scope(replica, path))
     }
 
@@ -164,7 +164,10 @@ impl FactWriter {
 
     /// Links two near-duplicate signals, or returns `None` if they are already linked.
     pub fn write_alias(&mut self, replica: &mut Replica, alias: Alias) -> Option<Fact> {
-        if replica.linked(alias.stands).any(|other| other == alias.follows) {
+        if replica
+            .linked_signals(alias.stands)
+            .any(|other| other == alias.follows)
+        {
             return None;
         }
         let fact = Fact::Alias {

@@ -21,7 +21,7 @@ pub(super) const ATTRIBUTES_BYTES_MAX: u64 = 64 * 1024;
 pub(super) const PADDING_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// Magic numbers of unsupported formats, so that an error can name the format.
-const UNSUPPORTED: [(&[u8], &str); 7] = [
+const UNSUPPORTED_MAGICS: [(&[u8], &str); 7] = [
     (b"BZh", "bzip2"),
     (b"\xfd7zXZ\0", "xz"),
     (b"\x28\xb5\x2f\xfd", "zstd"),
@@ -33,7 +33,7 @@ const UNSUPPORTED: [(&[u8], &str); 7] = [
 
 const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
 
-const EXPECTED: &str = "expected a tar, tar.gz or zip archive";
+const EXPECTED_FORMAT_MESSAGE: &str = "expected a tar, tar.gz or zip archive";
 
 pub(super) struct ArchiveMember<'a> {
     pub(super) name: Vec<u8>,
@@ -62,10 +62,12 @@ pub(super) fn for_each(
         return for_each_in_zip(source, visit);
     }
     if !head.starts_with(GZIP_MAGIC) {
-        let known = UNSUPPORTED.iter().find(|(start, _)| head.starts_with(start));
+        let known = UNSUPPORTED_MAGICS
+            .iter()
+            .find(|(start, _)| head.starts_with(start));
         return Err(invalid(match known {
-            Some((_, format)) => format!("{format} compression is not supported; {EXPECTED}"),
-            None => format!("unknown format; {EXPECTED}"),
+            Some((_, format)) => format!("{format} compression is not supported; {EXPECTED_FORMAT_MESSAGE}"),
+            None => format!("unknown format; {EXPECTED_FORMAT_MESSAGE}"),
         }));
     }
     source.rewind().map_err(invalid)?;
@@ -73,7 +75,8 @@ pub(super) fn for_each(
     let mut unpacked = Gunzip(Some(GzDecoder::new(BufReader::new(source)))).take(2 * bytes_max);
     let head = read_block(&mut unpacked)?;
     if !starts_tar(&head) {
-        let detail = format!("it is compressed with gzip but contains no tar archive; {EXPECTED}");
+        let detail =
+            format!("it is compressed with gzip but contains no tar archive; {EXPECTED_FORMAT_MESSAGE}");
         return Err(invalid(detail));
     }
     let walked = for_each_in_tar(head, &mut BufReader::new(&mut unpacked), PADDING_BYTES_MAX, visit);

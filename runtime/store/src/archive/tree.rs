@@ -97,7 +97,7 @@ impl MemberTree {
                 is_repeated: false,
             })),
             MemberKind::HardLink(target) => {
-                let target = normalized(&target).ok();
+                let target = normalize_name(&target).ok();
                 match target.as_ref().and_then(|target| self.nodes.get(target)) {
                     // `tar` writes a hard link from a file to itself if its arguments name the file twice.
                     Some(_) if target.as_ref() == Some(&name) => return Ok(()),
@@ -199,7 +199,7 @@ impl LinkResolver<'_> {
             if is_hidden(below) {
                 continue;
             }
-            let copy = normalized(&[name, below].join(&b'/'))?;
+            let copy = normalize_name(&[name, below].join(&b'/'))?;
             self.tally.add(copy.len())?;
             match node {
                 MemberNode::Leaf(content) => self.push(&copy, *content),
@@ -257,7 +257,7 @@ impl LinkResolver<'_> {
 }
 
 /// Removes `./` and repeated slashes from `name`. Fails if the name could escape the archive, or is too long.
-pub(super) fn normalized(name: &[u8]) -> Result<Vec<u8>, StoreError> {
+pub(super) fn normalize_name(name: &[u8]) -> Result<Vec<u8>, StoreError> {
     if name.starts_with(b"/") || parts(name).any(|part| part == b"..") {
         return Err(invalid_name(path(name), "points outside its directory"));
     }

@@ -62,7 +62,7 @@ impl StoredAuditEntry {
     }
 
     /// Converts the entry for a listing. If it is corrupt, its outcome is replaced by a notice.
-    pub fn into_listed(self) -> AuditEntry {
+    pub fn into_listing_entry(self) -> AuditEntry {
         let is_intact = self.is_intact();
         let [by, command, object, mut outcome] = self.texts;
         if !is_intact {

@@ -1,7 +1,7 @@
 //! Projection of a job's effect ledger.
 
 use anthill_contracts::id::{ApprovalId, TaskId};
-use anthill_contracts::job::bundle::role_of_tool;
+use anthill_contracts::job::bundle::tool_role_name;
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::state::LedgerEntry;
 use anthill_contracts::ports::calls::CallRow;
@@ -24,7 +24,7 @@ pub(super) struct CallMetadata {
 
 impl JobFold {
     /// Returns the row of the ledger entry at a position, if there is one and the job was submitted.
-    pub fn call(&self, position: usize) -> Option<CallRow> {
+    pub fn call_row(&self, position: usize) -> Option<CallRow> {
         let entry = self.state.calls.entries().get(position)?;
         let facts = self.calls.get(position)?;
         let spec = self.state.spec.as_ref()?;
@@ -57,18 +57,18 @@ impl JobFold {
         })
     }
 
-    pub fn calls(&self) -> impl Iterator<Item = CallRow> {
-        (0..self.calls.len()).filter_map(|position| self.call(position))
+    pub fn call_rows(&self) -> impl Iterator<Item = CallRow> {
+        (0..self.calls.len()).filter_map(|position| self.call_row(position))
     }
 
     /// Returns a task's role: its plan node's role or, for a compensation task, the role of the tool that it
     /// calls.
-    pub(super) fn role_of(&self, task_id: TaskId) -> Option<String> {
+    pub(super) fn task_role(&self, task_id: TaskId) -> Option<String> {
         if let Some((_, node)) = self.state.node_of(task_id) {
             return node.role.clone();
         }
         let call = self.state.calls.of_task(task_id).next()?;
-        (task_id != TaskId::planning(self.state.job_id)).then(|| role_of_tool(&call.tool))
+        (task_id != TaskId::planning(self.state.job_id)).then(|| tool_role_name(&call.tool))
     }
 
     /// Records the ledger entries that the last event added or changed.
@@ -78,10 +78,10 @@ impl JobFold {
             let task = self.state.tasks.get(&entry.task_id);
             let facts = CallMetadata {
                 label: task.and_then(|task| Some(task.item.as_ref()?.label.clone())),
-                role: self.role_of(entry.task_id),
+                role: self.task_role(entry.task_id),
                 at,
                 updated_at: at,
-                stage: stage(entry),
+                stage: call_stage(entry),
             };
             self.calls.push(facts);
             if self.state.node_of(entry.task_id).is_none() {
@@ -91,7 +91,7 @@ impl JobFold {
         }
         for &position in self.state.calls.changed() {
             let facts = &mut self.calls[position];
-            let current = stage(&entries[position]);
+            let current = call_stage(&entries[position]);
             if facts.stage != current {
                 facts.stage = current;
                 facts.updated_at = at;
@@ -101,7 +101,7 @@ impl JobFold {
     }
 }
 
-fn stage(entry: &LedgerEntry) -> (CallState, Option<ApprovalId>) {
+fn call_stage(entry: &LedgerEntry) -> (CallState, Option<ApprovalId>) {
     let approval = entry.approval.as_ref();
     (entry.state, approval.map(|approval| approval.approval_id))
 }

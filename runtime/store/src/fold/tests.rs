@@ -46,14 +46,14 @@ impl Journal {
     }
 
     fn row(&self, task_id: TaskId) -> TaskRow {
-        let rows = self.fold.tasks();
+        let rows = self.fold.task_rows();
         rows.into_iter()
             .find(|row| row.task_id == task_id)
             .expect("the task is known")
     }
 
     fn job(&self) -> JobRow {
-        self.fold.job().expect("the job was submitted")
+        self.fold.job_row().expect("the job was submitted")
     }
 }
 
@@ -106,7 +106,7 @@ fn a_task_ends_once() {
         detail: String::new(),
     };
     let journal = Journal::submitted().with(vec![succeeded(task_id), failed, succeeded(task_id)]);
-    assert_eq!(journal.fold.task(0).status, TaskStatus::Succeeded);
+    assert_eq!(journal.fold.task_row(0).status, TaskStatus::Succeeded);
     assert_eq!(journal.job().tasks_succeeded, 1);
 }
 
@@ -127,7 +127,12 @@ fn task_with_estimated_tokens_is_marked() {
         recorded(counted, asked(TokenCountSource::Provider)),
         recorded(guessed, asked(TokenCountSource::Partly)),
     ]);
-    let marks: Vec<bool> = journal.fold.tasks().iter().map(|task| task.estimated).collect();
+    let marks: Vec<bool> = journal
+        .fold
+        .task_rows()
+        .iter()
+        .map(|task| task.estimated)
+        .collect();
     assert_eq!(marks, [false, true]);
 }
 
@@ -143,8 +148,11 @@ fn the_planning_task_is_listed_and_ends_with_the_plan() {
         step: samples::model_step(planning, 0),
     };
     let journal = Journal::submitted().with(vec![started, step]);
-    let task = journal.fold.task(0);
-    assert_eq!((task.node.as_str(), task.status), (PLANNING, TaskStatus::Running));
+    let task = journal.fold.task_row(0);
+    assert_eq!(
+        (task.node.as_str(), task.status),
+        (PLANNING_NODE, TaskStatus::Running)
+    );
     assert_eq!(
         journal.job().spent,
         Amount {
@@ -157,7 +165,7 @@ fn the_planning_task_is_listed_and_ends_with_the_plan() {
         author: "a/model".to_owned(),
     };
     let journal = journal.with(vec![proposed]);
-    assert_eq!(journal.fold.task(0).status, TaskStatus::Succeeded);
+    assert_eq!(journal.fold.task_row(0).status, TaskStatus::Succeeded);
     assert_eq!(journal.job().tasks, 4, "planning, documents, brief, verify");
 }
 
@@ -190,7 +198,7 @@ fn unplanned_task_is_listed_as_undoing() {
         attempt: 1,
     };
     let journal = Journal::submitted().with(vec![started]);
-    assert_eq!(journal.fold.task(0).node, UNDOING);
+    assert_eq!(journal.fold.task_row(0).node, UNDO_NODE);
 }
 
 #[test]
@@ -252,8 +260,8 @@ fn reposted_version_is_listed_once() {
 #[test]
 fn a_journal_that_was_never_submitted_has_no_row() {
     let journal = Journal::new().with(vec![succeeded(samples::reader(0))]);
-    assert_eq!(journal.fold.job(), None);
-    assert_eq!(journal.fold.tasks().len(), 1);
+    assert_eq!(journal.fold.job_row(), None);
+    assert_eq!(journal.fold.task_rows().len(), 1);
 }
 
 #[test]

@@ -107,11 +107,11 @@ fn ack_gate_releases_nothing_before_the_sync() {
     let mut gate = AckGate::default();
     gate.hold(1);
     gate.hold(2);
-    assert_eq!(gate.synced(), [1, 2]);
+    assert_eq!(gate.release_synced(), [1, 2]);
     gate.hold(3);
-    assert_eq!(gate.failed(), [3]);
+    assert_eq!(gate.release_failed(), [3]);
     assert!(
-        gate.synced().is_empty(),
+        gate.release_synced().is_empty(),
         "what failed is never acknowledged later"
     );
 }

@@ -17,16 +17,16 @@ use rusqlite::{Connection, OptionalExtension, params};
 
 use crate::blob_codec::{BLOB_BYTES_MAX, BlobEncoding, check_length, compress, corrupt_blob, decode_blob};
 use crate::sqlite::directory;
-use crate::sqlite::failure::{io_failure, read_failure, stopped};
+use crate::sqlite::failure::{io_failure, read_failure, stopped_error};
 
 /// Maximum uncompressed size of a blob that is stored in the database.
 pub(crate) const INLINE_BYTES_MAX: usize = 256 * 1024;
 
 /// Maximum number of cached compressed blobs.
-const SHARED_MAX: usize = 64;
+const SHARED_CACHE_MAX: usize = 64;
 
 const FOLDER: &str = "blobs";
-const UNFINISHED: &str = "unfinished";
+const UNFINISHED_DIR: &str = "unfinished";
 
 /// The location and encoding of a stored blob. The discriminants are part of the on-disk format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,15 +84,15 @@ impl PreparedBlob {
 
     /// Returns the number of bytes that the writer inserts into the database.
     pub(crate) fn stored_bytes(&self) -> usize {
-        self.inline().map_or(0, <[u8]>::len)
+        self.inline_bytes().map_or(0, <[u8]>::len)
     }
 
     /// Returns the blob's size on disk. A blob in a file counts with its uncompressed size.
     pub(crate) fn disk_bytes(&self) -> usize {
-        self.inline().map_or(self.bytes, <[u8]>::len)
+        self.inline_bytes().map_or(self.bytes, <[u8]>::len)
     }
 
-    fn inline(&self) -> Option<&[u8]> {
+    fn inline_bytes(&self) -> Option<&[u8]> {
         match &self.payload {
             BlobPayload::Plain(blob) => Some(blob.bytes()),
             BlobPayload::Compressed(bytes) => Some(bytes),
@@ -140,7 +140,7 @@ impl BlobFolder {
     /// Removes partial files left by a killed process. Only the process that has locked the data directory may call
     /// this.
     pub(crate) fn remove_unfinished(&self) -> Result<(), StoreError> {
-        let folder = self.root.join(UNFINISHED);
+        let folder = self.root.join(UNFINISHED_DIR);
         match fs::remove_dir_all(&folder) {
             Ok(()) => Ok(()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -195,7 +195,7 @@ impl BlobFolder {
         let prepared = self.prepare(blob)?;
         if matches!(prepared.payload, BlobPayload::Compressed(_)) {
             let mut shared = shared();
-            if shared.len() >= SHARED_MAX {
+            if shared.len() >= SHARED_CACHE_MAX {
                 shared.clear();
             }
             shared.insert(blob.digest(), prepared.clone());
@@ -208,13 +208,15 @@ impl BlobFolder {
         &self,
         has_row: impl Fn(Digest) -> Result<bool, StoreError>,
     ) -> Result<(), StoreError> {
-        for folder in entries(&self.root)? {
-            for path in entries(&folder)? {
-                let Some(digest) = digest_of(&path) else { continue };
+        for folder in list_dir(&self.root)? {
+            for path in list_dir(&folder)? {
+                let Some(digest) = digest_from_path(&path) else {
+                    continue;
+                };
                 // While this lock is held, no append can start to rely on the file.
                 let held = self.lock_guards();
                 if self.is_closed.load(Ordering::Relaxed) {
-                    return Err(stopped("the store is closed".to_owned()));
+                    return Err(stopped_error("the store is closed".to_owned()));
                 }
                 let is_held = held.get(&digest).is_some_and(is_held);
                 if !is_held && !has_row(digest)? {
@@ -265,8 +267,8 @@ impl BlobFolder {
         let exists = fs::metadata(&path).is_ok_and(|file| file.len() == bytes.len() as u64);
         if !exists {
             let number = self.next_temp_number.fetch_add(1, Ordering::Relaxed);
-            let unfinished = self.root.join(UNFINISHED).join(number.to_string());
-            directory::create(&self.root.join(UNFINISHED))?;
+            let unfinished = self.root.join(UNFINISHED_DIR).join(number.to_string());
+            directory::create(&self.root.join(UNFINISHED_DIR))?;
             directory::write_synced(&unfinished, bytes).map_err(|error| io_failure(&path, &error))?;
             fs::rename(&unfinished, &path).map_err(|error| io_failure(&path, &error))?;
         }
@@ -295,7 +297,7 @@ fn is_held(hold: &BlobFileGuard) -> bool {
 }
 
 /// Lists a directory. A missing directory counts as empty.
-fn entries(folder: &Path) -> Result<Vec<PathBuf>, StoreError> {
+fn list_dir(folder: &Path) -> Result<Vec<PathBuf>, StoreError> {
     let found = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         found => found.map_err(|error| io_failure(folder, &error))?,
@@ -305,7 +307,7 @@ fn entries(folder: &Path) -> Result<Vec<PathBuf>, StoreError> {
 }
 
 /// Parses a blob's digest from the path of its file.
-fn digest_of(path: &Path) -> Option<Digest> {
+fn digest_from_path(path: &Path) -> Option<Digest> {
     let folder = path.parent()?.file_name()?.to_str()?;
     let name = path.file_stem()?.to_str()?;
     format!("b3:{folder}{name}").parse().ok()
@@ -318,7 +320,7 @@ pub(crate) fn insert(conn: &Connection, blob: &PreparedBlob) -> rusqlite::Result
         blob.digest.as_bytes(),
         blob.form as i64,
         blob.bytes,
-        blob.inline()
+        blob.inline_bytes()
     ];
     let inserted = conn.prepare_cached(sql)?.execute(row)?;
     Ok(inserted > 0)

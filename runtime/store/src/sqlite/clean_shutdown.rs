@@ -13,7 +13,7 @@ use crate::sqlite::directory::JOURNAL_FILE;
 use crate::sqlite::schema;
 
 /// Fingerprints a journal that is not open for writing. Returns `None` if it has a write-ahead log to recover.
-pub(super) fn stamp(dir: &Path) -> Option<String> {
+pub(super) fn journal_stamp(dir: &Path) -> Option<String> {
     let path = dir.join(JOURNAL_FILE);
     let file = fs::metadata(&path).ok().filter(|_| !schema::has_wal(&path))?;
     Some(format!(
@@ -28,7 +28,7 @@ pub(super) fn stamp(dir: &Path) -> Option<String> {
 /// Records that the projections cover the whole journal, which must be closed.
 pub(super) fn mark(views: &Connection, dir: &Path) -> rusqlite::Result<()> {
     views
-        .execute("INSERT INTO closed VALUES (?1)", [stamp(dir)])
+        .execute("INSERT INTO closed VALUES (?1)", [journal_stamp(dir)])
         .map(drop)
 }
 

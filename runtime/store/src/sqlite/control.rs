@@ -19,14 +19,14 @@ use anthill_contracts::ports::control::{
     AuditedControl, ControlChange, ControlRow, ControlSpace, ControlStore,
 };
 use anthill_contracts::ports::operations::AuditEntry;
-use anthill_contracts::ports::store::{AuditLogReport, Scrub, StoreError};
+use anthill_contracts::ports::store::{AuditLogReport, ScrubDepth, StoreError};
 use futures::future::BoxFuture;
 use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Row, TransactionBehavior, params};
 
 use crate::control::audit_log::{SealedState, StoredAuditEntry};
 use crate::control::{StoredRow, is_valid_version, row_hash, with_next_version};
 use crate::sqlite::directory::{self, CONTROL_FILE, FileIdentity, open_failure};
-use crate::sqlite::failure::{StoreHealth, io_failure, read_failure, stopped, write_failure};
+use crate::sqlite::failure::{StoreHealth, io_failure, read_failure, stopped_error, write_failure};
 use crate::sqlite::{creation, formats, schema};
 
 mod audit_log;
@@ -120,7 +120,7 @@ impl ControlDb {
 
     /// Saves the first admin's key in a file that only the data directory's owner can read, and returns its path.
     /// Replaces an existing file. Blocks on disk I/O.
-    pub fn keep_admin_key(dir: &Path, text: &str) -> Result<PathBuf, StoreError> {
+    pub fn save_admin_key(dir: &Path, text: &str) -> Result<PathBuf, StoreError> {
         let dir = dir.canonicalize().map_err(|error| io_failure(dir, &error))?;
         let file = dir.join(ADMIN_KEY_FILE);
         let kept = write_key(&dir.join(ADMIN_KEY_TEMP_FILE), &file, text);
@@ -164,7 +164,7 @@ impl ControlDb {
         rows_max: u32,
     ) -> Result<Vec<StoredAuditEntry>, StoreError> {
         let reading =
-            self.run(move |open| audit_log::page(&open.conn, after, rows_max).map_err(read_failure));
+            self.run(move |open| audit_log::list_after(&open.conn, after, rows_max).map_err(read_failure));
         reading.await
     }
 
@@ -193,12 +193,12 @@ impl ControlDb {
             work(&mut open)
         });
         let worked = working.await;
-        worked.unwrap_or_else(|error| Err(stopped(error.to_string())))
+        worked.unwrap_or_else(|error| Err(stopped_error(error.to_string())))
     }
 }
 
 impl AuditedControl for ControlDb {
-    fn scrub(&self, depth: Scrub) -> BoxFuture<'_, Result<(), StoreError>> {
+    fn scrub(&self, depth: ScrubDepth) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(self.run(move |open| {
             schema::scrub(&open.conn, depth).map_err(|error| open.handle_write_error(&error))?
         }))
@@ -275,7 +275,7 @@ impl ControlStore for ControlDb {
             self.run(|_| Ok(())).await?;
             let dir = self.dir.clone();
             let verified = tokio::task::spawn_blocking(move || verify_audit_log(&dir)).await;
-            let report = verified.unwrap_or_else(|error| Err(stopped(error.to_string())))?;
+            let report = verified.unwrap_or_else(|error| Err(stopped_error(error.to_string())))?;
             Ok(report.unwrap_or_default())
         })
     }
@@ -337,7 +337,7 @@ impl ControlConnection {
         let rows_max = i64::try_from(rows_max).unwrap_or(i64::MAX);
         let rows = query.query_map(params![space.as_str(), after, rows_max], parse_row);
         rows.map_err(read_failure)?
-            .map(|row| Ok(row.map_err(read_failure)?.into_listed(space)))
+            .map(|row| Ok(row.map_err(read_failure)?.into_listing_row(space)))
             .collect()
     }
 
@@ -394,7 +394,7 @@ impl ControlConnection {
         statement: impl FnOnce(&Connection) -> rusqlite::Result<usize>,
     ) -> Result<bool, StoreError> {
         self.health.check()?;
-        let written = audit_log::with_entry(&self.conn, entry, statement).and_then(|rows| {
+        let written = audit_log::execute_audited(&self.conn, entry, statement).and_then(|rows| {
             if rows > 0 {
                 self.log_bytes += bytes as u64 + WRITE_OVERHEAD_BYTES;
             }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use anthill_contracts::ports::store::StoreError;
 use rusqlite::ErrorCode;
 
-use crate::sqlite::failure::{corrupt, descriptors_exhausted, io_failure, lacks_descriptors};
+use crate::sqlite::failure::{corrupt_error, descriptors_exhausted, io_failure, lacks_descriptors};
 
 /// The journal, its leases and the smaller blobs.
 pub(crate) const JOURNAL_FILE: &str = "journal.db";
@@ -240,7 +240,7 @@ pub(crate) fn open_failure(dir: &Path, error: &rusqlite::Error) -> StoreError {
         Some(ErrorCode::DiskFull) => StoreError::DiskFull {
             detail: error.to_string(),
         },
-        Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => corrupt(error),
+        Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => corrupt_error(error),
         _ => StoreError::NotWritable {
             path: dir.display().to_string(),
             detail: error.to_string(),
@@ -254,7 +254,7 @@ fn journal_gone(journal: &Path) -> StoreError {
     }
 }
 
-fn directory_of(path: &Path) -> &Path {
+fn parent_dir(path: &Path) -> &Path {
     path.parent().unwrap_or(path)
 }
 
@@ -279,7 +279,7 @@ impl FileIdentity {
 
     /// Captures the identity of the file currently at `path`.
     pub(crate) fn from_path(path: PathBuf) -> Result<Self, StoreError> {
-        let about = fs::metadata(&path).map_err(|error| io_failure(directory_of(&path), &error))?;
+        let about = fs::metadata(&path).map_err(|error| io_failure(parent_dir(&path), &error))?;
         Ok(Self {
             identity: identity(&about),
             path,
@@ -301,7 +301,7 @@ impl FileIdentity {
     }
 
     pub(crate) fn directory(&self) -> &Path {
-        directory_of(&self.path)
+        parent_dir(&self.path)
     }
 
     /// Fails with [`StoreError::JournalGone`] if the file was deleted or replaced.

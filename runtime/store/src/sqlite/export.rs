@@ -7,7 +7,7 @@ use anthill_contracts::digest::Blob;
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::store::{Costs, StoreError};
+use anthill_contracts::ports::store::{ModelCosts, StoreError};
 
 use super::SqliteStore;
 use super::failure::read_failure;
@@ -46,7 +46,7 @@ impl SqliteStore {
     }
 
     /// Returns the spending of removed jobs by hour and tenant.
-    pub async fn removed_costs(&self) -> Result<Vec<(Timestamp, TenantId, Costs)>, StoreError> {
+    pub async fn removed_costs(&self) -> Result<Vec<(Timestamp, TenantId, ModelCosts)>, StoreError> {
         self.readers
             .run(|reader| removed_costs::all(&reader.journal).map_err(read_failure))
             .await

@@ -42,13 +42,13 @@ impl StoreHealth {
     }
 
     /// Like [`Self::check`], but returns the original failure instead of a generic `Stopped` error.
-    pub(crate) fn outcome(&self) -> Result<(), StoreError> {
+    pub(crate) fn check_original(&self) -> Result<(), StoreError> {
         self.first_failure.get().cloned().map_or(Ok(()), Err)
     }
 
     /// Returns the error for waiting callers once the writer has exited.
     pub(crate) fn closed_error(&self) -> StoreError {
-        let closed = || stopped("the store is closed".to_owned());
+        let closed = || stopped_error("the store is closed".to_owned());
         self.first_failure.get().map_or_else(closed, error_after)
     }
 }
@@ -57,12 +57,12 @@ impl StoreHealth {
 fn error_after(failure: &StoreError) -> StoreError {
     match failure {
         StoreError::Stopped { .. } | StoreError::JournalGone { .. } => failure.clone(),
-        _ => stopped(failure.to_string()),
+        _ => stopped_error(failure.to_string()),
     }
 }
 
 /// Builds the error of a store that accepts no more writes.
-pub(crate) const fn stopped(detail: String) -> StoreError {
+pub(crate) const fn stopped_error(detail: String) -> StoreError {
     StoreError::Stopped { detail }
 }
 
@@ -72,7 +72,7 @@ pub(crate) fn write_failure(error: &rusqlite::Error) -> StoreError {
         Some(ErrorCode::DiskFull) => StoreError::DiskFull {
             detail: error.to_string(),
         },
-        Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => corrupt(error),
+        Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => corrupt_error(error),
         _ => StoreError::Stopped {
             detail: error.to_string(),
         },
@@ -86,7 +86,7 @@ pub(crate) fn read_failure(error: rusqlite::Error) -> StoreError {
     let anywhere = Path::new("/");
     match error.sqlite_error_code() {
         Some(ErrorCode::CannotOpen) if lacks_descriptors(anywhere) => descriptors_exhausted(anywhere),
-        _ => corrupt(&error),
+        _ => corrupt_error(&error),
     }
 }
 
@@ -120,7 +120,7 @@ pub(crate) fn io_failure(path: &Path, error: &io::Error) -> StoreError {
     }
 }
 
-pub(crate) fn corrupt(error: &rusqlite::Error) -> StoreError {
+pub(crate) fn corrupt_error(error: &rusqlite::Error) -> StoreError {
     StoreError::Corrupt {
         detail: error.to_string(),
     }

@@ -13,7 +13,7 @@ use rusqlite::{Connection, ErrorCode, InterruptHandle};
 
 use crate::sqlite::blobs::{self, BlobFolder};
 use crate::sqlite::directory::{CONTROL_FILE, JOURNAL_FILE, KNOWLEDGE_FILE, open_failure};
-use crate::sqlite::failure::{descriptors_exhausted, lacks_descriptors, read_failure, stopped};
+use crate::sqlite::failure::{descriptors_exhausted, lacks_descriptors, read_failure, stopped_error};
 use crate::sqlite::readers::StoreReader;
 use crate::sqlite::{audit, schema};
 
@@ -86,7 +86,7 @@ impl IntegrityChecker {
             return Ok(None);
         }
         let verdict = schema::open_read_only(&path).and_then(|conn| {
-            self.register(&conn);
+            self.register_interrupt_handle(&conn);
             schema::first_corrupt_page(&conn)
         });
         let detail = match verdict {
@@ -117,7 +117,7 @@ impl IntegrityChecker {
 
     fn first_violation(&self, dir: &Path) -> Result<Option<String>, StoreError> {
         let reader = StoreReader::open(dir, Arc::new(BlobFolder::new(dir)))?;
-        self.register(&reader.journal);
+        self.register_interrupt_handle(&reader.journal);
         let errors = audit::find_violations(&reader, &|| self.check_not_cancelled().is_ok())?;
         if let Some(error) = errors.iter().find(|error| self.is_reproducible(&reader, error)) {
             return Ok(Some(format!(
@@ -158,13 +158,13 @@ impl IntegrityChecker {
         }
     }
 
-    fn register(&self, conn: &Connection) {
+    fn register_interrupt_handle(&self, conn: &Connection) {
         *self.running.lock().unwrap_or_else(PoisonError::into_inner) = Some(conn.get_interrupt_handle());
     }
 
     fn check_not_cancelled(&self) -> Result<(), StoreError> {
         if self.is_cancelled.load(Ordering::SeqCst) {
-            return Err(stopped("the store is closed".to_owned()));
+            return Err(stopped_error("the store is closed".to_owned()));
         }
         Ok(())
     }

@@ -94,7 +94,7 @@ impl KnowledgeDb {
         self.writable
             .as_ref()?
             .health
-            .outcome()
+            .check_original()
             .err()
             .map(knowledge_error)
     }
@@ -185,13 +185,13 @@ impl KnowledgeStore for KnowledgeDb {
         let thread = owner.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some((thread, claim)) = thread {
             if thread.join().is_err() {
-                owner.health.stop(crate::sqlite::failure::stopped(
+                owner.health.stop(crate::sqlite::failure::stopped_error(
                     "the knowledge writer thread panicked".to_owned(),
                 ));
             }
             drop(claim);
         }
-        owner.health.outcome().map_err(knowledge_error)
+        owner.health.check_original().map_err(knowledge_error)
     }
 }
 

@@ -18,7 +18,7 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::clock::Clock;
-use anthill_contracts::ports::store::{Scrub, StoreError};
+use anthill_contracts::ports::store::{ScrubDepth, StoreError};
 use rusqlite::{Connection, ffi};
 use tokio::sync::oneshot;
 
@@ -59,7 +59,7 @@ const CACHE_IDLE_PER_TASK: Duration = Duration::from_millis(1);
 const RETRY_WAIT: Duration = Duration::from_secs(3);
 
 /// Maximum size of a `views.db` whose pages are checked when it is opened. A daemon checks a larger one in the background.
-const CHECKED_BYTES_MAX: u64 = 8 * 1024 * 1024;
+const OPEN_CHECK_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
 /// The projected rows that a reader needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,7 +94,7 @@ pub(crate) struct ProjectorQueue {
     pub(crate) tails: TailCache,
 }
 
-type ScrubRequest = (Scrub, oneshot::Sender<Result<(), StoreError>>);
+type ScrubRequest = (ScrubDepth, oneshot::Sender<Result<(), StoreError>>);
 
 #[derive(Debug, Default)]
 struct ProjectorQueueState {
@@ -230,7 +230,7 @@ impl ProjectorQueue {
     }
 
     /// Erases the rows of all jobs removed so far from the file.
-    pub(crate) async fn scrub(&self, depth: Scrub) -> Result<(), StoreError> {
+    pub(crate) async fn scrub(&self, depth: ScrubDepth) -> Result<(), StoreError> {
         let stopped = || StoreError::Stopped {
             detail: format!("`{VIEWS_FILE}` cannot be updated"),
         };
@@ -273,7 +273,7 @@ impl ProjectorQueue {
     }
 
     /// Waits up to `timeout` for work or for shutdown, and returns whether either has arrived.
-    fn has_work_within(&self, timeout: Duration) -> bool {
+    fn wait_for_work(&self, timeout: Duration) -> bool {
         let waited = self
             .changed
             .wait_timeout_while(self.lock(), timeout, |state| state.is_idle());
@@ -334,7 +334,7 @@ impl ProjectorQueue {
     }
 
     /// Waits up to `timeout` for the store to close, and returns whether it does.
-    fn closes_within(&self, timeout: Duration) -> bool {
+    fn wait_for_close(&self, timeout: Duration) -> bool {
         let waited = self
             .changed
             .wait_timeout_while(self.lock(), timeout, |state| !state.closing);
@@ -422,14 +422,14 @@ impl Projector {
                     drop(waiters);
                     // The folds are ahead of the transaction that was rolled back.
                     self.folds.clear();
-                    if self.inbox.closes_within(RETRY_WAIT) {
+                    if self.inbox.wait_for_close(RETRY_WAIT) {
                         return None;
                     }
                     continue;
                 }
             }
             self.scrub();
-            while !self.folds.is_empty() && !self.inbox.has_work_within(CACHE_IDLE_MIN / 5) {
+            while !self.folds.is_empty() && !self.inbox.wait_for_work(CACHE_IDLE_MIN / 5) {
                 self.evict_folds();
             }
         }
@@ -437,7 +437,7 @@ impl Projector {
             tracing::warn!(%error, "failed to checkpoint `views.db`");
             return None;
         }
-        let is_large = schema::database_bytes(&self.views).is_ok_and(|bytes| bytes > CHECKED_BYTES_MAX);
+        let is_large = schema::database_bytes(&self.views).is_ok_and(|bytes| bytes > OPEN_CHECK_BYTES_MAX);
         (is_large && self.inbox.is_reliable(ReadScope::All)).then_some(self.views)
     }
 
@@ -645,7 +645,7 @@ fn announce_backlog(
         // An interrupted erasure may have removed these jobs. Deleting their rows leaves their text in the
         // file, so request a scrub.
         let (reply, _) = oneshot::channel();
-        inbox.lock().scrubs.push((Scrub::Full, reply));
+        inbox.lock().scrubs.push((ScrubDepth::Full, reply));
     }
     let tx = views.unchecked_transaction()?;
     for unknown in cursors.into_keys() {
@@ -661,7 +661,7 @@ fn announce_backlog(
 fn open_tables(dir: &Path) -> rusqlite::Result<Connection> {
     let mut views = schema::open_views(dir)?;
     views::set_up(&mut views)?;
-    if schema::database_bytes(&views)? <= CHECKED_BYTES_MAX
+    if schema::database_bytes(&views)? <= OPEN_CHECK_BYTES_MAX
         && let Some(error) = schema::first_corrupt_page(&views)?
     {
         return Err(rusqlite::Error::SqliteFailure(

@@ -18,7 +18,7 @@ use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::{
-    ArtifactRow, Costs, JobFilter, JobRow, JournalSnapshot, Memo, OpenJobs, StepRow, StoreError, TaskRow,
+    ArtifactRow, JobFilter, JobRow, JournalSnapshot, Memo, ModelCosts, OpenJobs, StepRow, StoreError, TaskRow,
 };
 use rusqlite::{Connection, OptionalExtension};
 use tokio::sync::Semaphore;
@@ -27,7 +27,7 @@ use crate::fold::{JobFold, MemoEntry, ProjectionDelta, join_reviews};
 use crate::journal::snapshot_hash;
 use crate::listing::jobs_max;
 use crate::sqlite::blobs::{self, BlobFolder};
-use crate::sqlite::failure::{read_failure, stopped};
+use crate::sqlite::failure::{read_failure, stopped_error};
 use crate::sqlite::leases::{self, LeaseRow};
 use crate::sqlite::removed_costs;
 use crate::sqlite::views::{HourlyCosts, RowRange};
@@ -77,7 +77,7 @@ impl ReaderPool {
         self: &Arc<Self>,
         read: impl FnOnce(&StoreReader) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let _permit = self.permits.acquire().await.map_err(|_| closed())?;
+        let _permit = self.permits.acquire().await.map_err(|_| closed_error())?;
         let pool = Arc::clone(self);
         let task = tokio::task::spawn_blocking(move || {
             let reader = pool.take()?;
@@ -85,7 +85,7 @@ impl ReaderPool {
             pool.put_back(reader);
             answer
         });
-        let answer = task.await.unwrap_or_else(|_| Err(closed()));
+        let answer = task.await.unwrap_or_else(|_| Err(closed_error()));
         if matches!(
             answer,
             Err(StoreError::Corrupt { .. } | StoreError::NoBlob { .. })
@@ -129,7 +129,7 @@ impl ReaderPool {
     }
 }
 
-fn closed() -> StoreError {
+fn closed_error() -> StoreError {
     StoreError::Stopped {
         detail: "the store is closed".to_owned(),
     }
@@ -213,7 +213,7 @@ impl StoreReader {
             job_id,
             tables,
             |views| views::job(views, job_id),
-            |folded| folded.fold.job(),
+            |folded| folded.fold.job_row(),
         )
     }
 
@@ -231,7 +231,7 @@ impl StoreReader {
         range: RowRange<'_>,
         tables: ProjectionStatus,
     ) -> Result<Vec<TaskRow>, StoreError> {
-        let folded = |folded: FoldedJournal| rows_at((0..).zip(folded.fold.tasks()), range.1);
+        let folded = |folded: FoldedJournal| rows_at((0..).zip(folded.fold.task_rows()), range.1);
         self.query_or_fold(range.0, tables, |views| views::tasks(views, range), folded)
     }
 
@@ -288,7 +288,7 @@ impl StoreReader {
             let Some(folded) = self.fold_unless_damaged(lease.job_id)? else {
                 continue;
             };
-            rows.extend(folded.fold.job().filter(|row| matches_filter(filter, row)));
+            rows.extend(folded.fold.job_row().filter(|row| matches_filter(filter, row)));
         }
         rows.sort_by_key(|row| std::cmp::Reverse(row.job_id));
         rows.truncate(rows_max);
@@ -337,7 +337,7 @@ impl StoreReader {
         &self,
         since: Timestamp,
         tables: ProjectionStatus,
-    ) -> Result<BTreeMap<TenantId, Costs>, StoreError> {
+    ) -> Result<BTreeMap<TenantId, ModelCosts>, StoreError> {
         // List the lagging jobs before querying the tables, so that costs that are projected in between are
         // counted once.
         let lagging = match tables {
@@ -354,7 +354,8 @@ impl StoreReader {
                     .filter(|job_id| self.is_removed(*job_id)),
             );
         }
-        let (mut spent, to_fold) = match self.query_views(|views| views::spent(views, since, &without)) {
+        let (mut spent, to_fold) = match self.query_views(|views| views::spent_since(views, since, &without))
+        {
             Some(spent) => (spent, lagging),
             None => (BTreeMap::new(), self.leases_with_frames()?),
         };
@@ -369,7 +370,7 @@ impl StoreReader {
                 *sum = sum.plus(costs);
             }
         }
-        for (tenant, costs) in removed_costs::spent(&self.journal, since).map_err(read_failure)? {
+        for (tenant, costs) in removed_costs::spent_since(&self.journal, since).map_err(read_failure)? {
             let sum = spent.entry(tenant).or_default();
             *sum = sum.plus(costs);
         }
@@ -382,7 +383,7 @@ impl StoreReader {
         let listed = self.query_or_fold(
             job_id,
             ProjectionStatus::MaybeStale,
-            |views| views::costs(views, job_id, since),
+            |views| views::hourly_costs(views, job_id, since),
             |FoldedJournal { fold, delta }| {
                 let hours = delta.hours.range(since..);
                 let costs =
@@ -404,27 +405,27 @@ impl StoreReader {
     /// Counts the unfinished jobs from the projections alone, because folding every journal on each call would take too
     /// long.
     pub(crate) fn open_jobs(&self) -> Result<OpenJobs, StoreError> {
-        views::open_jobs(self.tables()?).map_err(read_failure)
+        views::open_jobs(self.views_connection()?).map_err(read_failure)
     }
 
     /// Returns the approximate size in bytes of each job of a tenant, from the projections alone.
     pub(crate) fn sizes(&self, tenant: &TenantId) -> Result<BTreeMap<JobId, u64>, StoreError> {
-        views::sizes(self.tables()?, tenant).map_err(read_failure)
+        views::sizes(self.views_connection()?, tenant).map_err(read_failure)
     }
 
     /// Returns the total size of a tenant's jobs, and their number.
     pub(crate) fn total_size(&self, tenant: &TenantId) -> Result<(u64, u64), StoreError> {
-        views::total_size(self.tables()?, tenant).map_err(read_failure)
+        views::total_size(self.views_connection()?, tenant).map_err(read_failure)
     }
 
     /// Returns the tenants that have jobs in the projections.
     pub(crate) fn tenants(&self) -> Result<BTreeSet<TenantId>, StoreError> {
-        views::tenants(self.tables()?).map_err(read_failure)
+        views::tenants(self.views_connection()?).map_err(read_failure)
     }
 
-    fn tables(&self) -> Result<&Connection, StoreError> {
+    fn views_connection(&self) -> Result<&Connection, StoreError> {
         let tables = self.views.as_ref();
-        tables.ok_or_else(|| stopped("`views.db` is unavailable".to_owned()))
+        tables.ok_or_else(|| stopped_error("`views.db` is unavailable".to_owned()))
     }
 
     /// Starts a read transaction on the journal, so that heads and frames are consistent.

@@ -6,7 +6,7 @@
 
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::store::Costs;
+use anthill_contracts::ports::store::ModelCosts;
 use rusqlite::{Connection, params};
 
 use crate::sqlite::views::{self, HourlyCosts};
@@ -43,14 +43,17 @@ fn add(conn: &Connection, (hour, tenant, costs): &HourlyCosts) -> rusqlite::Resu
 
 /// Returns the costs of removed jobs since `since`, which is the start of an hour. There is one entry per tenant and
 /// hour.
-pub(crate) fn spent(conn: &Connection, since: Timestamp) -> rusqlite::Result<Vec<(TenantId, Costs)>> {
+pub(crate) fn spent_since(
+    conn: &Connection,
+    since: Timestamp,
+) -> rusqlite::Result<Vec<(TenantId, ModelCosts)>> {
     let mut statement = conn.prepare_cached("SELECT tenant, costs FROM removed_costs WHERE hour >= ?1")?;
     let rows = statement.query_map([since.0], views::tenant_costs)?;
     // One corrupt row must not block the jobs of all tenants.
     Ok(rows.filter_map(Result::ok).collect())
 }
 
-/// Returns all sums. Damaged rows are skipped, as in [`spent`].
+/// Returns all sums. Damaged rows are skipped, as in [`spent_since`].
 pub(crate) fn all(conn: &Connection) -> rusqlite::Result<Vec<HourlyCosts>> {
     let mut statement = conn.prepare("SELECT tenant, costs, hour FROM removed_costs")?;
     let rows = statement.query_map([], |row| {

@@ -8,7 +8,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anthill_contracts::ports::store::{Scrub, StoreError};
+use anthill_contracts::ports::store::{ScrubDepth, StoreError};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags};
 
@@ -203,12 +203,12 @@ pub(crate) fn checkpoint(conn: &Connection, mode: &str) -> rusqlite::Result<bool
 /// be trusted.
 ///
 /// The database is rewritten with `VACUUM`, because `secure_delete` alone is not enough: a page retains copies of rows
-/// that have moved to another page. A large database is rewritten only if `depth` is [`Scrub::Full`].
-pub(crate) fn scrub(conn: &Connection, depth: Scrub) -> rusqlite::Result<Result<(), StoreError>> {
+/// that have moved to another page. A large database is rewritten only if `depth` is [`ScrubDepth::Full`].
+pub(crate) fn scrub(conn: &Connection, depth: ScrubDepth) -> rusqlite::Result<Result<(), StoreError>> {
     /// The largest database that can be rewritten in about a second.
     const ROUTINE_BYTES_MAX: u64 = 128 * 1024 * 1024;
     let mut scrubbed = Ok(());
-    if depth == Scrub::Full || database_bytes(conn)? <= ROUTINE_BYTES_MAX {
+    if depth == ScrubDepth::Full || database_bytes(conn)? <= ROUTINE_BYTES_MAX {
         scrubbed = conn
             .execute_batch("VACUUM")
             .map_err(|error| write_failure(&error));
@@ -241,7 +241,7 @@ pub(crate) fn open_to_inspect(path: &Path) -> rusqlite::Result<Connection> {
 }
 
 fn open_immutable(path: &Path) -> rusqlite::Result<Connection> {
-    let uri = format!("file:{}?immutable=1", escape(path));
+    let uri = format!("file:{}?immutable=1", escape_uri_path(path));
     Connection::open_with_flags(uri, READER_FLAGS | OpenFlags::SQLITE_OPEN_URI)
 }
 
@@ -251,7 +251,7 @@ pub(super) fn has_wal(path: &Path) -> bool {
     std::fs::metadata(log).is_ok_and(|log| log.len() > 0)
 }
 
-fn escape(path: &Path) -> String {
+fn escape_uri_path(path: &Path) -> String {
     let text = path.to_string_lossy();
     text.replace('%', "%25").replace('?', "%3f").replace('#', "%23")
 }

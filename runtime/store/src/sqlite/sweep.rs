@@ -24,7 +24,7 @@ use rusqlite::{Connection, ErrorCode};
 
 use crate::encoding::decode_events;
 use crate::sqlite::blobs::{self, BlobFolder};
-use crate::sqlite::failure::{read_failure, stopped, write_failure};
+use crate::sqlite::failure::{read_failure, stopped_error, write_failure};
 use crate::sqlite::schema::{self, SEQ_BITS};
 use crate::sqlite::{frames, leases};
 
@@ -68,7 +68,7 @@ impl SweepBatch {
 }
 
 /// Deletes a batch within the writer's transaction.
-pub(crate) fn remove(conn: &Connection, batch: &SweepBatch) -> rusqlite::Result<()> {
+pub(crate) fn delete_batch(conn: &Connection, batch: &SweepBatch) -> rusqlite::Result<()> {
     match batch {
         SweepBatch::Frames {
             keys,
@@ -102,7 +102,7 @@ pub(crate) fn remove(conn: &Connection, batch: &SweepBatch) -> rusqlite::Result<
             for (digest, is_named) in bodies {
                 // Keep a blob that an append has referenced since the scan. That append removed it from
                 // `released`.
-                if unrelease(conn, *digest)? && !is_named {
+                if remove_from_released(conn, *digest)? && !is_named {
                     remove.execute([digest.as_bytes()])?;
                 }
             }
@@ -112,7 +112,7 @@ pub(crate) fn remove(conn: &Connection, batch: &SweepBatch) -> rusqlite::Result<
 }
 
 /// Removes a blob from the deletion candidates in `released`, and returns whether it was listed.
-pub(crate) fn unrelease(conn: &Connection, digest: Digest) -> rusqlite::Result<bool> {
+pub(crate) fn remove_from_released(conn: &Connection, digest: Digest) -> rusqlite::Result<bool> {
     let removed = conn
         .prepare_cached("DELETE FROM released WHERE digest = ?1")?
         .execute([digest.as_bytes()])?;
@@ -277,7 +277,7 @@ impl Sweep {
     fn read_page(&mut self, keys: Range<i64>, without: &BTreeSet<i64>) -> Result<SweepPage, StoreError> {
         // Scanning all journals may take minutes, and must not delay process exit.
         if self.scanner.folder.is_closed() {
-            return Err(stopped("the store is closed".to_owned()));
+            return Err(stopped_error("the store is closed".to_owned()));
         }
         let sql = "SELECT id, body FROM frames WHERE id >= ?1 AND id < ?2 ORDER BY id";
         let mut statement = self.conn.prepare_cached(sql).map_err(read_failure)?;
@@ -368,7 +368,7 @@ impl BlobRefScanner {
         let mut named: Vec<Digest> = events.iter().flat_map(JobEvent::blob_digests).collect();
         for event in events {
             for last in event.chains() {
-                named.extend(self.new_links(*last, conn)?);
+                named.extend(self.unvisited_predecessors(*last, conn)?);
             }
             if let JobEvent::JobSubmitted { spec } = event
                 && let Some(BundleRef::Kept { address, .. }) = &spec.bundle
@@ -381,7 +381,7 @@ impl BlobRefScanner {
     }
 
     /// Returns the predecessors of a chain link, up to the first one already visited.
-    fn new_links(&mut self, last: Digest, conn: &Connection) -> Result<Vec<Digest>, StoreError> {
+    fn unvisited_predecessors(&mut self, last: Digest, conn: &Connection) -> Result<Vec<Digest>, StoreError> {
         if self.visited_links.len() >= VISITED_LINKS_MAX {
             self.clear_visited();
         }

@@ -13,7 +13,7 @@ use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::{
-    ArtifactRow, Costs, JobFilter, JobRow, JobStatus, Memo, OpenJobs, StepRow, TaskRow,
+    ArtifactRow, JobFilter, JobRow, JobStatus, Memo, ModelCosts, OpenJobs, StepRow, TaskRow,
 };
 use rusqlite::types::{FromSqlError, Type};
 use rusqlite::{Connection, OptionalExtension, params};
@@ -27,7 +27,7 @@ use crate::sqlite::schema::user_version;
 pub(crate) mod calls;
 
 /// A tenant's costs in the hour that starts at the timestamp.
-pub(crate) type HourlyCosts = (Timestamp, TenantId, Costs);
+pub(crate) type HourlyCosts = (Timestamp, TenantId, ModelCosts);
 
 /// The version of the schema and of the JSON rows.
 pub(crate) const VIEWS_FORMAT: u32 = formats::VIEWS.supported;
@@ -133,8 +133,8 @@ pub(crate) fn has_current_schema(conn: &Connection) -> bool {
 /// Deletes a job's rows. The caller must hold a transaction, because rows left without their cursor would never be
 /// found again.
 pub(crate) fn delete_job(conn: &Connection, job_id: JobId) -> rusqlite::Result<()> {
-    for (hour, tenant, old) in costs(conn, job_id, Timestamp(0))? {
-        change_total(conn, hour, &tenant, old, Costs::default())?;
+    for (hour, tenant, old) in hourly_costs(conn, job_id, Timestamp(0))? {
+        change_total(conn, hour, &tenant, old, ModelCosts::default())?;
     }
     for table in TABLES {
         conn.prepare_cached(&format!("DELETE FROM {table} WHERE job_id = ?1"))?
@@ -180,8 +180,8 @@ pub(crate) fn write(
         statement.execute(params![job_id.as_bytes(), to_json(&fold.plan())?])?;
     }
     for position in &delta.tasks {
-        let row = to_json(&fold.task(*position))?;
-        put(
+        let row = to_json(&fold.task_row(*position))?;
+        put_row(
             conn,
             "INSERT OR REPLACE INTO tasks VALUES (?1, ?2, ?3)",
             job_id,
@@ -190,7 +190,7 @@ pub(crate) fn write(
         )?;
     }
     for (position, step) in &delta.steps {
-        put(
+        put_row(
             conn,
             "INSERT OR REPLACE INTO steps VALUES (?1, ?2, ?3)",
             job_id,
@@ -199,7 +199,7 @@ pub(crate) fn write(
         )?;
     }
     for (position, artifact) in &delta.artifacts {
-        put(
+        put_row(
             conn,
             "INSERT OR REPLACE INTO artifacts VALUES (?1, ?2, ?3)",
             job_id,
@@ -216,7 +216,7 @@ pub(crate) fn write(
             to_json(&entry.review)?
         ])?;
     }
-    for call in delta.calls.iter().filter_map(|position| fold.call(*position)) {
+    for call in delta.calls.iter().filter_map(|position| fold.call_row(*position)) {
         calls::write(conn, &call)?;
     }
     for entry in &delta.memos {
@@ -231,7 +231,7 @@ pub(crate) fn write(
 fn write_job(conn: &Connection, job_id: JobId, bytes: u64, fold: &JobFold) -> rusqlite::Result<()> {
     let mut statement = conn.prepare_cached("INSERT OR REPLACE INTO cursors VALUES (?1, ?2, ?3)")?;
     statement.execute(params![job_id.as_bytes(), fold.seq(), fold.head().as_bytes()])?;
-    let Some(job) = fold.job() else { return Ok(()) };
+    let Some(job) = fold.job_row() else { return Ok(()) };
     let mut statement = conn.prepare_cached("INSERT OR REPLACE INTO jobs VALUES (?1, ?2, ?3, ?4, ?5, ?6)")?;
     statement.execute(params![
         job_id.as_bytes(),
@@ -267,7 +267,9 @@ fn write_spending(conn: &Connection, job_id: JobId, hour: Timestamp, fold: &JobF
     let new = fold.costs(hour..=hour);
     let mut stored = conn.prepare_cached("SELECT costs FROM spending WHERE job_id = ?1 AND hour = ?2")?;
     let old = stored
-        .query_row(params![job_id.as_bytes(), hour.0], |row| parse(row, 0))
+        .query_row(params![job_id.as_bytes(), hour.0], |row| {
+            parse_json_column(row, 0)
+        })
         .optional()?;
     change_total(conn, hour, tenant, old.unwrap_or_default(), new)?;
     let costs = to_json(&new)?;
@@ -281,15 +283,15 @@ fn change_total(
     conn: &Connection,
     hour: Timestamp,
     tenant: &TenantId,
-    old: Costs,
-    new: Costs,
+    old: ModelCosts,
+    new: ModelCosts,
 ) -> rusqlite::Result<()> {
     let mut stored = conn.prepare_cached("SELECT costs FROM totals WHERE hour = ?1 AND tenant = ?2")?;
-    let total: Costs = stored
-        .query_row(params![hour.0, tenant.as_str()], |row| parse(row, 0))
+    let total: ModelCosts = stored
+        .query_row(params![hour.0, tenant.as_str()], |row| parse_json_column(row, 0))
         .optional()?
         .unwrap_or_default();
-    let total = new.plus(Costs {
+    let total = new.plus(ModelCosts {
         known: total.known.minus(old.known),
         unknown: total.unknown.minus(old.unknown),
     });
@@ -303,7 +305,7 @@ fn change_total(
     Ok(())
 }
 
-fn put(conn: &Connection, sql: &str, job_id: JobId, position: u64, row: &str) -> rusqlite::Result<()> {
+fn put_row(conn: &Connection, sql: &str, job_id: JobId, position: u64, row: &str) -> rusqlite::Result<()> {
     conn.prepare_cached(sql)?
         .execute(params![job_id.as_bytes(), position, row])?;
     Ok(())
@@ -312,7 +314,7 @@ fn put(conn: &Connection, sql: &str, job_id: JobId, position: u64, row: &str) ->
 pub(crate) fn job(conn: &Connection, job_id: JobId) -> rusqlite::Result<Option<JobRow>> {
     let mut statement = conn.prepare_cached("SELECT row FROM jobs WHERE job_id = ?1")?;
     statement
-        .query_row([job_id.as_bytes()], |row| parse(row, 0))
+        .query_row([job_id.as_bytes()], |row| parse_json_column(row, 0))
         .optional()
 }
 
@@ -344,14 +346,16 @@ pub(crate) fn jobs(conn: &Connection, filter: &JobFilter, rows_max: usize) -> ru
         rows_max,
         filter.row_text()
     ];
-    statement.query_map(wanted, |row| parse(row, 0))?.collect()
+    statement
+        .query_map(wanted, |row| parse_json_column(row, 0))?
+        .collect()
 }
 
 /// Returns a job's plan, or an empty one if there is none yet.
 pub(crate) fn plan(conn: &Connection, job_id: JobId) -> rusqlite::Result<Plan> {
     let mut statement = conn.prepare_cached("SELECT row FROM plans WHERE job_id = ?1")?;
     let plan = statement
-        .query_row([job_id.as_bytes()], |row| parse(row, 0))
+        .query_row([job_id.as_bytes()], |row| parse_json_column(row, 0))
         .optional()?;
     Ok(plan.unwrap_or_default())
 }
@@ -383,7 +387,9 @@ fn rows_at<T: DeserializeOwned>(
 ) -> rusqlite::Result<Vec<T>> {
     let [from, to] = bounds(positions);
     let mut statement = conn.prepare_cached(sql)?;
-    let rows = statement.query_map(params![job_id.as_bytes(), from, to], |row| parse(row, 0))?;
+    let rows = statement.query_map(params![job_id.as_bytes(), from, to], |row| {
+        parse_json_column(row, 0)
+    })?;
     rows.collect()
 }
 
@@ -397,7 +403,7 @@ pub(crate) fn artifacts(
     let sql = "SELECT position, row FROM artifacts WHERE job_id = ?1 AND position >= ?2 AND position < ?3
                ORDER BY position";
     let mut statement = conn.prepare_cached(sql)?;
-    let rows = statement.query_map(part, |row| Ok((row.get(0)?, parse(row, 1)?)))?;
+    let rows = statement.query_map(part, |row| Ok((row.get(0)?, parse_json_column(row, 1)?)))?;
     let artifacts = rows.collect::<rusqlite::Result<Vec<_>>>()?;
     let sql =
         "SELECT artifact, number, row FROM reviews WHERE job_id = ?1 AND artifact >= ?2 AND artifact < ?3";
@@ -406,7 +412,7 @@ pub(crate) fn artifacts(
         Ok(ReviewEntry {
             artifact: row.get(0)?,
             number: row.get(1)?,
-            review: parse(row, 2)?,
+            review: parse_json_column(row, 2)?,
         })
     })?;
     Ok(join_reviews(
@@ -425,8 +431,8 @@ pub(crate) fn memo(conn: &Connection, tenant: &TenantId, key: Digest) -> rusqlit
             job_id: JobId::from_bytes(row.get(0)?),
             task_id: TaskId::from_bytes(row.get(1)?),
             output: Digest::from_bytes(row.get(2)?),
-            cost: parse(row, 3)?,
-            score: parse(row, 4)?,
+            cost: parse_json_column(row, 3)?,
+            score: parse_json_column(row, 4)?,
         };
         Ok(MemoEntry {
             tenant: tenant.clone(),
@@ -441,18 +447,18 @@ pub(crate) fn memo(conn: &Connection, tenant: &TenantId, key: Digest) -> rusqlit
 }
 
 /// Returns each tenant's spending since `since`, which is the start of an hour, excluding the jobs in `without`.
-pub(crate) fn spent(
+pub(crate) fn spent_since(
     conn: &Connection,
     since: Timestamp,
     without: &BTreeSet<JobId>,
-) -> rusqlite::Result<BTreeMap<TenantId, Costs>> {
+) -> rusqlite::Result<BTreeMap<TenantId, ModelCosts>> {
     let mut statement = conn.prepare_cached(if without.is_empty() {
         "SELECT tenant, costs FROM totals WHERE hour >= ?1"
     } else {
         "SELECT tenant, costs, job_id FROM spending WHERE hour >= ?1"
     })?;
     let mut rows = statement.query([since.0])?;
-    let mut spent: BTreeMap<TenantId, Costs> = BTreeMap::new();
+    let mut spent: BTreeMap<TenantId, ModelCosts> = BTreeMap::new();
     while let Some(row) = rows.next()? {
         if !without.is_empty() && without.contains(&JobId::from_bytes(row.get(2)?)) {
             continue;
@@ -467,7 +473,7 @@ pub(crate) fn spent(
 }
 
 /// Returns a job's hourly costs since `since`, which is the start of an hour.
-pub(crate) fn costs(
+pub(crate) fn hourly_costs(
     conn: &Connection,
     job_id: JobId,
     since: Timestamp,
@@ -482,10 +488,10 @@ pub(crate) fn costs(
 }
 
 /// Parses a tenant and its costs from the first two columns.
-pub(crate) fn tenant_costs(row: &rusqlite::Row<'_>) -> rusqlite::Result<(TenantId, Costs)> {
+pub(crate) fn tenant_costs(row: &rusqlite::Row<'_>) -> rusqlite::Result<(TenantId, ModelCosts)> {
     let tenant = TenantId::try_from(row.get::<_, String>(0)?);
-    let tenant = tenant.map_err(|error| unreadable(0, Box::new(error)))?;
-    Ok((tenant, parse(row, 1)?))
+    let tenant = tenant.map_err(|error| conversion_error(0, Box::new(error)))?;
+    Ok((tenant, parse_json_column(row, 1)?))
 }
 
 /// Counts the unfinished jobs, other than child jobs. The query names its index, because `SQLite` would otherwise look
@@ -496,10 +502,10 @@ pub(crate) fn open_jobs(conn: &Connection) -> rusqlite::Result<OpenJobs> {
     let mut statement = conn.prepare_cached(sql)?;
     let rows = statement.query_map([], |row| {
         let tenant = TenantId::try_from(row.get::<_, String>(0)?);
-        let tenant = tenant.map_err(|error| unreadable(0, Box::new(error)))?;
+        let tenant = tenant.map_err(|error| conversion_error(0, Box::new(error)))?;
         let reason = row.get::<_, Option<String>>(1)?;
         let reason = reason.map(|reason| reason.parse::<ReasonCode>()).transpose();
-        let reason = reason.map_err(|error: String| unreadable(1, error.into()))?;
+        let reason = reason.map_err(|error: String| conversion_error(1, error.into()))?;
         Ok(((tenant, reason), row.get(2)?))
     })?;
     rows.collect()
@@ -523,7 +529,9 @@ pub(crate) fn total_size(conn: &Connection, tenant: &TenantId) -> rusqlite::Resu
 /// Returns the tenants that have jobs.
 pub(crate) fn tenants(conn: &Connection) -> rusqlite::Result<BTreeSet<TenantId>> {
     let mut statement = conn.prepare_cached("SELECT json_quote(tenant) FROM jobs GROUP BY tenant")?;
-    statement.query_map([], |row| parse(row, 0))?.collect()
+    statement
+        .query_map([], |row| parse_json_column(row, 0))?
+        .collect()
 }
 
 /// Serializes a value for a JSON column.
@@ -531,14 +539,14 @@ pub(crate) fn to_json<T: Serialize>(value: &T) -> rusqlite::Result<String> {
     serde_json::to_string(value).map_err(|error| rusqlite::Error::ToSqlConversionFailure(Box::new(error)))
 }
 
-fn parse<T: DeserializeOwned>(row: &rusqlite::Row<'_>, column: usize) -> rusqlite::Result<T> {
+fn parse_json_column<T: DeserializeOwned>(row: &rusqlite::Row<'_>, column: usize) -> rusqlite::Result<T> {
     let text = row
         .get_ref(column)?
         .as_str()
-        .map_err(|_| unreadable(column, Box::new(FromSqlError::InvalidType)))?;
-    serde_json::from_str(text).map_err(|error| unreadable(column, Box::new(error)))
+        .map_err(|_| conversion_error(column, Box::new(FromSqlError::InvalidType)))?;
+    serde_json::from_str(text).map_err(|error| conversion_error(column, Box::new(error)))
 }
 
-fn unreadable(column: usize, error: Box<dyn std::error::Error + Send + Sync>) -> rusqlite::Error {
+fn conversion_error(column: usize, error: Box<dyn std::error::Error + Send + Sync>) -> rusqlite::Error {
     rusqlite::Error::FromSqlConversionFailure(column, Type::Text, error)
 }

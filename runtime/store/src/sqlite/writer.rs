@@ -20,7 +20,7 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, NodeId};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::clock::Clock;
-use anthill_contracts::ports::store::{JournalSnapshot, Lease, Scrub, StoreError};
+use anthill_contracts::ports::store::{JournalSnapshot, Lease, ScrubDepth, StoreError};
 use rusqlite::{Connection, TransactionBehavior};
 use tokio::sync::oneshot;
 
@@ -95,7 +95,7 @@ pub(crate) enum WriteOp {
     /// Writes nothing. Its completion shows that all earlier operations are done.
     Probe,
     /// Erases deleted data from the file, after the commit.
-    Scrub(Scrub),
+    Scrub(ScrubDepth),
 }
 
 impl WriteOp {
@@ -194,7 +194,7 @@ impl WriterHandle {
         // An empty queue accepts even an append above the limit, which could otherwise never be written.
         let is_full = waiting > 0 && waiting + bytes > self.queue_bytes_max;
         let sent = if is_full {
-            Err(self.busy())
+            Err(self.busy_error())
         } else {
             self.send(queue, WriteCommand { op, bytes, reply })
         };
@@ -207,12 +207,12 @@ impl WriterHandle {
     fn send(&self, queue: &SyncSender<WriteCommand>, command: WriteCommand) -> Result<(), StoreError> {
         match queue.try_send(command) {
             Ok(()) => Ok(()),
-            Err(TrySendError::Full(_)) => Err(self.busy()),
+            Err(TrySendError::Full(_)) => Err(self.busy_error()),
             Err(TrySendError::Disconnected(_)) => Err(self.health.closed_error()),
         }
     }
 
-    fn busy(&self) -> StoreError {
+    fn busy_error(&self) -> StoreError {
         ::metrics::counter!(metrics::APPENDS, "outcome" => "busy").increment(1);
         StoreError::Busy {
             queue_max: self.queue_max,
@@ -462,10 +462,10 @@ impl JournalWriter {
             .record(self.clock.mono().saturating_sub(started).as_secs_f64());
         // Check before acknowledging anything, because the next process will read whichever file is at the path.
         self.journal.check()?;
-        Ok((gate.synced(), report))
+        Ok((gate.release_synced(), report))
     }
 
-    fn scrub(&self, depth: Scrub) -> Result<Result<(), StoreError>, WriterStopped> {
+    fn scrub(&self, depth: ScrubDepth) -> Result<Result<(), StoreError>, WriterStopped> {
         schema::scrub(&self.conn, depth).map_err(|error| {
             self.health.stop(write_failure(&error));
             WriterStopped

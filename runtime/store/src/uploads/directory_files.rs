@@ -16,7 +16,7 @@ use anthill_contracts::ports::store::StoreError;
 
 use super::{DraftDir, LAST_USE_LOCK, UploadFolder, total_bytes, touch};
 use crate::bundles::PARTIAL_EXTENSION;
-use crate::sqlite::failure::{io_failure, stopped};
+use crate::sqlite::failure::{io_failure, stopped_error};
 
 /// The file store of a single daemon, and the cache of a node in a cluster.
 #[derive(Clone)]
@@ -35,7 +35,7 @@ impl DirectoryFiles {
         let folder = Arc::clone(&self.0);
         Box::pin(async move {
             let worked = tokio::task::spawn_blocking(move || work(&folder)).await;
-            worked.map_err(|error| stopped(error.to_string()))?
+            worked.map_err(|error| stopped_error(error.to_string()))?
         })
     }
 
@@ -119,7 +119,7 @@ impl UploadFolder {
             let key = FileKey {
                 tenant: path.parent()?.file_name()?.to_str()?.parse().ok()?,
                 kind: filter.kind,
-                digest: Self::digest_of(path.file_stem()?)?,
+                digest: Self::parse_digest(path.file_stem()?)?,
             };
             let used_at = used_at(&path).filter(|used| filter.used_before.is_none_or(|time| *used < time))?;
             (self.path(&key) == path).then(|| StoredFile {
@@ -156,7 +156,7 @@ impl UploadFolder {
     }
 
     /// Parses the digest from the name of an upload's directory.
-    pub fn digest_of(name: &std::ffi::OsStr) -> Option<Digest> {
+    pub fn parse_digest(name: &std::ffi::OsStr) -> Option<Digest> {
         format!("b3:{}", name.to_str()?).parse().ok()
     }
 }

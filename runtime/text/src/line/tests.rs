@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn text_is_truncated_at_its_limit() {
-    let check = |text: &str, expected: &str| assert_eq!(shortened(text, 3), expected, "{text:?}");
+    let check = |text: &str, expected: &str| assert_eq!(shorten(text, 3), expected, "{text:?}");
     check("", "");
     check(" äöü\n", "äöü");
     check("äöüß", "äö…");

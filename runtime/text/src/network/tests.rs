@@ -50,7 +50,10 @@ fn listed_name_is_direct_and_allows_http_on_its_port() {
     ] {
         let url = url.parse().expect("a URL");
         assert_eq!(
-            [rules().is_direct(&url), rules().refusal(&url, &hosts).is_none()],
+            [
+                rules().is_direct(&url),
+                rules().rejection_reason(&url, &hosts).is_none()
+            ],
             expected,
             "{url}"
         );

@@ -158,7 +158,7 @@ fn check(url: &str, expected: Option<&str>) {
         "[::1]:80",
     ];
     let hosts = hosts.map(str::to_owned);
-    let found = refusal(&url.parse().expect("a URL"), &hosts);
+    let found = rejection_reason(&url.parse().expect("a URL"), &hosts);
     match expected {
         None => assert_eq!(found, None, "{url}"),
         Some(part) => assert!(

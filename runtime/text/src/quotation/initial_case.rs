@@ -7,7 +7,7 @@ const DOT_ABOVE: char = '\u{307}';
 
 /// Returns the spellings of a quotation whose first letter has the other case. Opening quotes and brackets are skipped.
 /// A quotation that starts with a number has none, because `5 mW` is not `5 MW`.
-pub(super) fn recased(signs: &[FoldedChar]) -> Vec<Vec<FoldedChar>> {
+pub(super) fn case_variants(signs: &[FoldedChar]) -> Vec<Vec<FoldedChar>> {
     let Some(at) = signs.iter().position(|sign| sign.character.is_alphanumeric()) else {
         return Vec::new();
     };

@@ -61,7 +61,7 @@ fn each_line_of_a_multiline_secret_is_redacted() {
         .lines()
         .filter(|line| !line.starts_with('-'))
         .map(str::to_owned);
-    let digits = KEY.as_bytes().chunks(30).map(|bytes| hex(bytes, lower));
+    let digits = KEY.as_bytes().chunks(30).map(|bytes| hex(bytes, lower_hex));
     let told: Vec<String> = own
         .chain(base64_lines(76))
         .chain(base64_lines(64))

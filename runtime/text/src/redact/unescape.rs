@@ -85,15 +85,15 @@ pub(super) fn strip_punctuation(text: &[u8]) -> Option<UnescapedText> {
 fn decode_escape(text: &[u8], letters: &mut Vec<u8>) -> Option<usize> {
     match text {
         [b'%', digits @ ..] => {
-            letters.push(byte(digits.get(..2)?, 16)?);
+            letters.push(parse_byte(digits.get(..2)?, 16)?);
             Some(3)
         }
         [b'\\', b'x', digits @ ..] => {
-            letters.push(byte(digits.get(..2)?, 16)?);
+            letters.push(parse_byte(digits.get(..2)?, 16)?);
             Some(4)
         }
         [b'\\', b'0'..=b'3', b'0'..=b'7', b'0'..=b'7', ..] => {
-            letters.push(byte(&text[1..4], 8)?);
+            letters.push(parse_byte(&text[1..4], 8)?);
             Some(4)
         }
         [b'\\', b'u', ..] => {
@@ -120,7 +120,7 @@ fn decode_escape(text: &[u8], letters: &mut Vec<u8>) -> Option<usize> {
 /// Decodes a `\u` escape with four digits, or a surrogate pair of two such escapes.
 fn decode_unicode(text: &[u8]) -> Option<char> {
     let unit = |sign: &[u8]| match sign {
-        [b'\\', b'u', digits @ ..] => u16::try_from(number(digits.get(..4)?, 16)?).ok(),
+        [b'\\', b'u', digits @ ..] => u16::try_from(parse_number(digits.get(..4)?, 16)?).ok(),
         _ => None,
     };
     let first = unit(text)?;
@@ -138,19 +138,19 @@ fn decode_entity(text: &[u8], letters: &mut Vec<u8>) -> Option<usize> {
         b"gt" => '>',
         b"lt" => '<',
         b"quot" => '"',
-        [b'#', b'x' | b'X', digits @ ..] => char::from_u32(number(digits, 16)?)?,
-        [b'#', digits @ ..] => char::from_u32(number(digits, 10)?)?,
+        [b'#', b'x' | b'X', digits @ ..] => char::from_u32(parse_number(digits, 16)?)?,
+        [b'#', digits @ ..] => char::from_u32(parse_number(digits, 10)?)?,
         _ => return None,
     };
     letters.extend(letter.encode_utf8(&mut [0; 4]).bytes());
     Some(end + 1)
 }
 
-fn byte(digits: &[u8], base: u32) -> Option<u8> {
-    u8::try_from(number(digits, base)?).ok()
+fn parse_byte(digits: &[u8], base: u32) -> Option<u8> {
+    u8::try_from(parse_number(digits, base)?).ok()
 }
 
-fn number(digits: &[u8], base: u32) -> Option<u32> {
+fn parse_number(digits: &[u8], base: u32) -> Option<u32> {
     digits.iter().try_fold(0_u32, |number, digit| {
         let digit = char::from(*digit).to_digit(base)?;
         number.checked_mul(base)?.checked_add(digit)

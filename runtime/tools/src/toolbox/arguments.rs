@@ -22,7 +22,7 @@ pub(super) struct ArgumentSchema {
 
 impl ArgumentSchema {
     /// Generates the schema for `T`.
-    pub(super) fn of<T: JsonSchema>() -> Self {
+    pub(super) fn for_type<T: JsonSchema>() -> Self {
         let settings = SchemaSettings::draft2020_12().with(|settings| {
             settings.inline_subschemas = true;
             settings.meta_schema = None;

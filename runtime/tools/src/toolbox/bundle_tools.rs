@@ -12,7 +12,7 @@ use std::time::Duration;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::mcp::McpCall;
-use anthill_contracts::ports::program::{Programs, Variables};
+use anthill_contracts::ports::program::{ProgramEnv, Programs};
 use anthill_contracts::ports::tool::{
     BundleTool, McpClient, ToolCall, ToolContext, ToolFunctions, ToolOutput, ToolRun, WriteOutcome,
 };
@@ -95,7 +95,7 @@ impl BundleToolRunner {
         let running = async {
             match &tool.run {
                 ToolRun::Program(program) => {
-                    let starting = programs::start(&self.ports.programs, program, context, Variables::new());
+                    let starting = programs::start(&self.ports.programs, program, context, ProgramEnv::new());
                     programs::read(
                         starting.await.map_err(ToolOutput::not_begun)?,
                         format!("{args}\n"),
@@ -113,7 +113,7 @@ impl BundleToolRunner {
                     }
                 }
                 ToolRun::Function { .. } => match self.call_function(context, call).await? {
-                    WriteOutcome::Done(text) if text.len() > RESULT_BYTES_MAX => Err(too_long()),
+                    WriteOutcome::Done(text) if text.len() > RESULT_BYTES_MAX => Err(result_too_long()),
                     outcome => read_result(outcome),
                 },
                 ToolRun::ApplyPatch(_) => Err(ToolOutput::failure("it only writes")),
@@ -253,7 +253,7 @@ impl ReadRetries {
 /// Converts the outcome of an MCP or function call to the result of a read.
 fn read_result(outcome: WriteOutcome) -> Result<String, ToolOutput> {
     Err(match outcome {
-        WriteOutcome::Done(text) if text.len() > RESULT_BYTES_MAX => too_long(),
+        WriteOutcome::Done(text) if text.len() > RESULT_BYTES_MAX => result_too_long(),
         WriteOutcome::Done(text) => return Ok(text),
         WriteOutcome::NoEffect(text) => ToolOutput::failure(text),
         WriteOutcome::NotSent(text)
@@ -288,7 +288,7 @@ fn truncate_failure(words: &str) -> String {
     words.chars().take(FAILURE_CHARS_MAX).collect()
 }
 
-fn too_long() -> ToolOutput {
+fn result_too_long() -> ToolOutput {
     ToolOutput::failure(format!(
         "the result has more than {RESULT_BYTES_MAX} bytes, which is the limit; request less data"
     ))

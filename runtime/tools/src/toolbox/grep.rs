@@ -139,7 +139,7 @@ impl GrepSearch<'_> {
         let context = self.arguments.context;
         let mut before = VecDeque::new();
         let mut after = 0;
-        each_line(sources, document, |line| {
+        for_each_line(sources, document, |line| {
             let GrepLine { number, start, text } = line;
             let shown = if let Some(found) = self.regex.find(text) {
                 self.count += 1;
@@ -184,7 +184,7 @@ impl GrepSearch<'_> {
 }
 
 /// Visits the lines of a document until the visitor breaks.
-fn each_line(
+fn for_each_line(
     sources: &dyn InputSources,
     document: &Document,
     mut visit: impl FnMut(GrepLine<'_>) -> ControlFlow<()>,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::workspace::BASH;
-use anthill_contracts::ports::program::{Process, Program, ProgramFiles, Variables};
+use anthill_contracts::ports::program::{Process, Program, ProgramEnv, ProgramFiles};
 use anthill_contracts::ports::sources::SourcesRef;
 use anthill_contracts::ports::tool::{EffectClass, ToolSpec};
 use anthill_contracts::ports::workspace::{
@@ -51,7 +51,7 @@ pub(super) fn specs() -> [ToolSpec; 4] {
         ToolSpec {
             name: name.to_owned(),
             description: description.to_owned(),
-            schema: Arc::new(ArgumentSchema::of::<T>().schema().clone()),
+            schema: Arc::new(ArgumentSchema::for_type::<T>().schema().clone()),
             effect: EffectClass::IdempotentWrite,
         }
     }
@@ -93,7 +93,7 @@ impl WorkingCopy {
             return self.shell.run(parse_arguments(&arguments)?, files).await;
         }
         let project = Arc::clone(&self.shell.project);
-        let (text, changes) = bash::blocking(move || match tool.as_str() {
+        let (text, changes) = bash::run_blocking(move || match tool.as_str() {
             EditFile::NAME => parse_arguments::<EditFile>(&arguments)?.run(&files),
             WriteFile::NAME => parse_arguments::<WriteFile>(&arguments)?.run(&files, &project.rules),
             _ => Ok((
@@ -108,7 +108,7 @@ impl WorkingCopy {
     async fn call_tool(&self, tool: String, arguments: Value) -> Result<WorkspaceCallOutcome, String> {
         let (text, changes) = self.run(tool, arguments).await?;
         let before = self.files();
-        let (after, edit) = bash::blocking(move || {
+        let (after, edit) = bash::run_blocking(move || {
             let mut after = FileTree::clone(&before);
             after.apply_changes(changes);
             after.check_size()?;
@@ -176,7 +176,7 @@ impl Workspace for WorkingCopy {
         &self,
         program: &Program,
         files: &ProgramFiles,
-        variables: &Variables,
+        variables: &ProgramEnv,
     ) -> Result<Box<dyn Process>, AgentFailure> {
         self.shell.start(&self.files(), program, files, variables)
     }

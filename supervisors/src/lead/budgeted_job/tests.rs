@@ -48,7 +48,7 @@ fn snapshot_preserves_reservations() {
     let packed = rmp_serde::to_vec(&job).expect("the fold encodes");
     let again: BudgetedJob = rmp_serde::from_slice(&packed).expect("the fold decodes");
     assert_eq!(rmp_serde::to_vec(&again).expect("it encodes again"), packed);
-    assert_eq!(again.ledger.outstanding().count(), 1);
+    assert_eq!(again.ledger.open_reservations().count(), 1);
 }
 
 #[test]

@@ -108,7 +108,9 @@ impl<B: MutantConfig> Lead<B> {
                 self.end();
             }
             Some(index) => {
-                let (reason, detail) = self.progress().first_failure(self.progress().cause_of(index));
+                let (reason, detail) = self
+                    .progress()
+                    .first_failure(self.progress().failure_origin(index));
                 let is_salvageable =
                     self.progress().failed_writer().is_some() && !self.compensates_on_failure();
                 let partial = is_salvageable
@@ -147,7 +149,7 @@ impl<B: MutantConfig> Lead<B> {
                 questions::describe_open_questions(&self.journal.job)?,
             ))
         };
-        if let Some((reason, detail)) = approvals::pause_for_calls(&self.journal.job).or_else(asks) {
+        if let Some((reason, detail)) = approvals::call_pause_reason(&self.journal.job).or_else(asks) {
             // A task whose node was not launched may still hold a reservation from an earlier lead.
             self.journal.release_all_tasks();
             self.pause(reason, detail);
@@ -179,7 +181,7 @@ impl<B: MutantConfig> Lead<B> {
             .iter()
             .any(|code| detail.starts_with(code.id));
         let model = self
-            .model_of(agent)
+            .agent_model(agent)
             .filter(|_| reason == ReasonCode::ModelError && !is_config);
         let provider = model.map(|model| model.provider().to_owned());
         self.close(StopMode::Pause {

@@ -13,10 +13,10 @@ use anthill_actors::worker::NodeOutput;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::artifact::ArtifactVersion;
-use anthill_contracts::job::bundle::role_of_tool;
+use anthill_contracts::job::bundle::tool_role_name;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::{NodeKind, PlanNode};
-use anthill_contracts::job::state::{APPLYING, JobState, TaskCopy, WorkspaceState};
+use anthill_contracts::job::state::{APPLY_NODE, JobState, TaskCopy, WorkspaceState};
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::job::workspace::{APPLY_TOOL, CHANGES, EDITS, INTERIM_PATCH, PATCH};
 
@@ -206,7 +206,7 @@ impl<B: MutantConfig> Lead<B> {
     fn failed_copy(&self) -> Option<&TaskCopy> {
         let job = &self.journal.job;
         let standing = self.progress();
-        let tasks = job.nodes[standing.cause_of(standing.first_unsuccessful_node()?)]
+        let tasks = job.nodes[standing.failure_origin(standing.first_unsuccessful_node()?)]
             .tasks
             .iter();
         tasks
@@ -253,7 +253,7 @@ impl<B: MutantConfig> Lead<B> {
     }
 
     /// Returns the `tool` node of the task that applies the patch, and the value from which it takes its argument.
-    pub(super) fn apply_node(
+    pub(super) fn patch_tool_node(
         &self,
         task_id: TaskId,
     ) -> Option<(Arc<PlanNode>, BTreeMap<String, NodeOutput>)> {
@@ -261,11 +261,11 @@ impl<B: MutantConfig> Lead<B> {
         let body = job.workspace.patch().filter(|_| self.is_applying(task_id))?.body;
         let directory = job.spec.as_ref()?.inputs.first()?.path.to_string_lossy();
         let node = PlanNode {
-            role: Some(role_of_tool(APPLY_TOOL)),
+            role: Some(tool_role_name(APPLY_TOOL)),
             tool: Some(APPLY_TOOL.to_owned()),
             given: [("directory".to_owned(), directory.into())].into_iter().collect(),
             take: [("patch".to_owned(), "patch#".to_owned())].into(),
-            ..PlanNode::new(APPLYING, NodeKind::Tool)
+            ..PlanNode::new(APPLY_NODE, NodeKind::Tool)
         };
         Some((
             Arc::new(node),

@@ -14,7 +14,7 @@ use ractor::{
 pub(super) type ExitSink = Arc<dyn Fn(ActorId, String) + Send + Sync>;
 
 /// Returns the actor and the cause if `event` is an exit.
-pub(super) fn exit_of(event: SupervisionEvent) -> Option<(ActorId, String)> {
+pub(super) fn parse_exit(event: SupervisionEvent) -> Option<(ActorId, String)> {
     match event {
         SupervisionEvent::ActorTerminated(cell, _, reason) => Some((
             cell.get_id(),
@@ -42,7 +42,7 @@ impl Actor for Branch {
         event: SupervisionEvent,
         ends: &mut ExitSink,
     ) -> Result<(), ActorProcessingErr> {
-        if let Some((actor, detail)) = exit_of(event) {
+        if let Some((actor, detail)) = parse_exit(event) {
             ends(actor, detail);
         }
         Ok(())

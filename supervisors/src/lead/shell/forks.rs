@@ -81,6 +81,6 @@ async fn set_up_fork(
         [&theirs, &ports.roles],
     )));
     let inheritance = parent.inheritance(is_draft);
-    services.ports.knowledge = Arc::new(parent.knowledge(Arc::clone(&services.ports.knowledge)));
+    services.ports.knowledge = Arc::new(parent.into_knowledge(Arc::clone(&services.ports.knowledge)));
     Ok(inheritance)
 }

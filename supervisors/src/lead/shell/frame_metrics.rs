@@ -55,13 +55,13 @@ pub(super) fn count_frame(job: &JobState, events: &[JobEvent]) {
             && !job.job_id.is_shadow()
             && !is_clean(job.status, job.failure_summary().as_deref(), job.calls.counts())
         {
-            metrics::unclean_job(&spec.tenant);
+            metrics::record_unclean_job(&spec.tenant);
         }
     }
     count_spending(&spec.tenant, events);
     let results = superseded_results(job, events);
     if results > 0 {
-        metrics::superseded(&spec.tenant, results);
+        metrics::record_superseded(&spec.tenant, results);
     }
 }
 
@@ -74,7 +74,7 @@ pub(super) fn count_restarts(lead: &Lead, events: &[JobEvent]) {
         };
         let supervision = job
             .parent_of(*task_id)
-            .and_then(|parent| lead.supervision_by(parent));
+            .and_then(|parent| lead.supervision_settings(parent));
         let strategy = supervision.unwrap_or_default().strategy.as_str();
         otp_metrics::record_restart(strategy, otp_metrics::AGENT);
         let task = job.node_of(*task_id).map(|(_, node)| node.id.as_str());
@@ -100,7 +100,7 @@ pub(crate) fn count_spending(tenant: &TenantId, events: &[JobEvent]) {
     });
     let cost = costs.fold(Amount::ZERO, Amount::plus);
     if cost.usd_micro > 0 {
-        metrics::spent(tenant, &cost);
+        metrics::record_spending(tenant, &cost);
     }
 }
 
@@ -116,7 +116,7 @@ fn count_subtask(job: &JobState, event: &JobEvent) {
         .node_of(*task_id)
         .is_some_and(|(_, node)| node.parent().is_some() && !node.is_relay())
     {
-        metrics::subtask(name);
+        metrics::record_subtask(name);
     }
 }
 
@@ -144,7 +144,7 @@ fn count_call(job: &JobState, event: &JobEvent) {
         JobEvent::TaskFailed {
             reason: ReasonCode::Poison,
             ..
-        } => metrics::quarantined(1),
+        } => metrics::record_quarantines(1),
         JobEvent::EffectReplayed { call_id, .. } => settled(*call_id, CallState::Replayed),
         _ => {}
     }

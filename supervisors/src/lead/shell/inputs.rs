@@ -21,7 +21,7 @@ impl LeadShell {
         }
         if let Some(workspace) = self.ports.workspace.clone().filter(|_| !self.may_map_documents()) {
             return self.spawn(async move {
-                let listing = async { blocking(workspace.base().await?.sources(), list).await };
+                let listing = async { run_blocking(workspace.base().await?.sources(), read_listing).await };
                 input_message(LeadInput::InputsListed {
                     listed: listing.await,
                 })
@@ -30,7 +30,7 @@ impl LeadShell {
         // `waiting` is dropped with the lead's tasks, which stops the listing at the next document.
         let waiting = Arc::new(());
         let lead = Arc::downgrade(&waiting);
-        let listing = blocking(Arc::clone(&self.ports.sources), move |sources| {
+        let listing = run_blocking(Arc::clone(&self.ports.sources), move |sources| {
             let listing = sources.list_until(&|_| lead.strong_count() == 0);
             InputListing::from_listing(&listing.map_err(|error| AgentFailure::from(&error))?)
         });
@@ -42,7 +42,7 @@ impl LeadShell {
     }
 
     pub(super) fn load_texts(&mut self, texts: Vec<ListedText>) {
-        let loading = blocking(Arc::clone(&self.ports.sources), |sources| {
+        let loading = run_blocking(Arc::clone(&self.ports.sources), |sources| {
             let loaded = texts.into_iter().map(|text| text.load(sources));
             loaded.filter_map(Result::transpose).collect()
         });
@@ -68,11 +68,11 @@ impl LeadShell {
     }
 }
 
-fn list(sources: &dyn InputSources) -> Result<InputListing, AgentFailure> {
+fn read_listing(sources: &dyn InputSources) -> Result<InputListing, AgentFailure> {
     InputListing::from_listing(&sources.list().map_err(|error| AgentFailure::from(&error))?)
 }
 
-fn blocking<T, F>(sources: SourcesRef, work: F) -> impl Future<Output = Result<T, AgentFailure>>
+fn run_blocking<T, F>(sources: SourcesRef, work: F) -> impl Future<Output = Result<T, AgentFailure>>
 where
     T: Send + 'static,
     F: FnOnce(&dyn InputSources) -> Result<T, AgentFailure> + Send + 'static,

@@ -48,7 +48,7 @@ impl LeadShell {
         let shares_work = self.machine.shares_work(lookup.task_id);
         let corrections = self.corrections.clone();
         self.spawn(async move {
-            let key = memo_key_of(&lookup, &ports).await.filter(|_| shares_work);
+            let key = compute_memo_key(&lookup, &ports).await.filter(|_| shares_work);
             let memo = match key {
                 None => None,
                 Some(key) => {
@@ -84,7 +84,7 @@ impl LeadShell {
     }
 }
 
-async fn memo_key_of(lookup: &MemoLookup, ports: &AgentPorts) -> Option<Digest> {
+async fn compute_memo_key(lookup: &MemoLookup, ports: &AgentPorts) -> Option<Digest> {
     if lookup.item.is_some() || lookup.spec.inputs.is_empty() {
         return lookup.key(&ports.roles, &ports.natives, &Coverage::default());
     }

@@ -44,7 +44,7 @@ impl LeadShell {
                 .key_name()
                 .filter(|_| may_write && table.placement == RowPlacement::Own && !spec.draft)
             {
-                let mut inheritance = writes_of_others(&*ports.store, job_id, &spec, key, &items).await?;
+                let mut inheritance = load_other_writes(&*ports.store, job_id, &spec, key, &items).await?;
                 ForkParent::identify_calls(&*ports.store, &ports.roles, &mut inheritance).await?;
                 writes = Some(Arc::new(inheritance));
             }
@@ -107,7 +107,7 @@ async fn load_items(store: &dyn Store, table: &StoredTable) -> Result<Vec<Arc<Ma
 }
 
 /// Loads the writes of the tenant's other non-draft jobs that have the same name and a keyed table.
-async fn writes_of_others(
+async fn load_other_writes(
     store: &dyn Store,
     job_id: JobId,
     spec: &JobSpec,

@@ -71,7 +71,7 @@ impl LeadSlot {
     }
 
     /// Waits until the job is cancelled or interrupted.
-    pub(crate) async fn stopped(&self) {
+    pub(crate) async fn wait_stopped(&self) {
         while *self.request() < Some(ControlRequest::Interrupt) {
             self.requested.notified().await;
         }
@@ -111,7 +111,7 @@ impl LeadSlot {
     }
 
     /// Whether any lead has attached yet.
-    pub(super) fn was_occupied(&self) -> bool {
+    pub(super) fn has_had_lead(&self) -> bool {
         self.lead.get().is_ok()
     }
 

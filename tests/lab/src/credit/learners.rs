@@ -169,12 +169,12 @@ impl Ours {
                 .child(&format!("kind-{kind}"))
                 .expect("two levels are allowed");
             writer.write_scope_if_new(&mut replica, &path);
-            ScopeId::of(&path)
+            ScopeId::from_path(&path)
         });
         let below = below.collect();
         Self {
-            view: BeliefCache::blank(origin),
-            top: ScopeId::of(&top),
+            view: BeliefCache::empty(origin),
+            top: ScopeId::from_path(&top),
             below,
             slots: super::slots(signals),
             class: class_of(signals.label_noise),
@@ -210,7 +210,7 @@ impl Ours {
     /// The signals that fit and are not known to do harm, the largest draw first.
     fn candidates(&self, task: &Task, fit: &[SignalId]) -> Vec<Candidate> {
         let reading = self.reading(task.now);
-        let reach = PosteriorReshaping::of(&reading, self.scope(task));
+        let reach = PosteriorReshaping::for_scope(&reading, self.scope(task));
         let mut candidates: Vec<Candidate> = fit
             .iter()
             .enumerate()
@@ -219,7 +219,7 @@ impl Ours {
             })
             .map(|(place, signal)| {
                 let posterior = reading.posterior(*signal, self.scope(task));
-                let draw = draw::normal(task.id, *signal, &reach.reshaped(posterior));
+                let draw = draw::sample_normal(task.id, *signal, &reach.reshaped(posterior));
                 Candidate {
                     place,
                     signal: *signal,
@@ -235,7 +235,7 @@ impl Ours {
     /// Gives each slot with a small probability to the least-shown candidate that may still prove good.
     fn try_novel(&self, task: &Task, chosen: &mut [Candidate], others: &mut [Candidate]) {
         for slot in chosen {
-            if draw::uniform(*b"prob", task.id, slot.signal) > self.params.probation_share {
+            if draw::sample_uniform(*b"prob", task.id, slot.signal) > self.params.probation_share {
                 continue;
             }
             let runs =
@@ -264,11 +264,11 @@ impl Learner for Ours {
 
     fn choose(&mut self, task: &Task, fit: &[SignalId]) -> Vec<usize> {
         if task.now >= self.looked_at + LOOK_TASKS * TASK_MS {
-            self.view = BeliefCache::of(&self.replica, self.writer.origin, task.now, &self.params);
+            self.view = BeliefCache::compute(&self.replica, self.writer.origin, task.now, &self.params);
             self.looked_at = task.now;
         }
         self.shown.clear();
-        let lot = draw::uniform(*b"ctrl", task.id, SignalId::from_bytes([0; 16]));
+        let lot = draw::sample_uniform(*b"ctrl", task.id, SignalId::from_bytes([0; 16]));
         self.arm = if lot <= self.params.control_share {
             Arm::Control
         } else {
@@ -286,7 +286,7 @@ impl Learner for Ours {
             .map(|candidate| CreditedSignal {
                 signal: candidate.signal,
                 mean: candidate.posterior.mean,
-                is_shown: draw::uniform(*b"keep", task.id, candidate.signal) > self.params.audit_share,
+                is_shown: draw::sample_uniform(*b"keep", task.id, candidate.signal) > self.params.audit_share,
                 is_self_proposed: false,
                 lesson: None,
             })

@@ -62,7 +62,7 @@ impl Node {
         Self {
             replica: Replica::new(params),
             writer: FactWriter::new(origin, Stamp::default()),
-            view: BeliefCache::blank(origin),
+            view: BeliefCache::empty(origin),
         }
     }
 
@@ -76,11 +76,11 @@ impl Node {
             .iter()
             .map(|signal| (*signal, reading.posterior(*signal, turn.scope)))
             .collect();
-        let reach = PosteriorReshaping::of(&reading, turn.scope);
+        let reach = PosteriorReshaping::for_scope(&reading, turn.scope);
         let draws = posteriors
             .iter()
             .map(|(signal, posterior)| (*signal, reach.reshaped(*posterior)));
-        let strategy = draw::largest(turn.task, draws).map_or(0, |(place, _)| place);
+        let strategy = draw::largest_sample(turn.task, draws).map_or(0, |(place, _)| place);
         Choice {
             strategy,
             mean: posteriors[strategy].1.mean,
@@ -131,10 +131,10 @@ impl Node {
 
     /// Looks at all facts anew.
     pub fn look(&mut self, now: u64, params: &Params) {
-        self.view = BeliefCache::of(&self.replica, self.writer.origin, now, params);
+        self.view = BeliefCache::compute(&self.replica, self.writer.origin, now, params);
     }
 
-    /// Hears what others have voted for; see [`votes::second_votes`].
+    /// Hears what others have voted for; see [`votes::confirm_votes`].
     pub fn second(&mut self, now: u64, params: &Params) {
         let Self {
             replica,
@@ -157,7 +157,7 @@ impl Node {
                 now,
                 params,
             };
-            votes::second_votes(replica, writer, &reader);
+            votes::confirm_votes(replica, writer, &reader);
         }
     }
 

@@ -23,7 +23,7 @@ impl TestNode {
         let mut sums = [0; 2];
         for fact in self.facts().await {
             if let Fact::ScopeCell { scope, cell, .. } = fact
-                && scope == ScopeId::of(&ask(0).scope)
+                && scope == ScopeId::from_path(&ask(0).scope)
             {
                 sums[0] += cell.slow.n + cell.control_n;
                 sums[1] += cell.slow.y + cell.control_y;

@@ -112,7 +112,7 @@ fn plan_schema_offers_calls_only_if_tools_exist() {
 fn the_planner_prompt_lists_the_tools() {
     let told = |roles: &Arc<Roles>| {
         let order = plan_order(&spec(), roles, PlanContext::default());
-        let prompts = order.prompts().expect("the templates can be filled");
+        let prompts = order.into_prompts().expect("the templates can be filled");
         prompts.build_request(&[]).system
     };
     let own = Arc::new(roles());

@@ -42,5 +42,5 @@ fn an_oversized_event_is_rejected() {
         reader.push(part).expect("it fits");
         rest -= part.len();
     }
-    assert_eq!(reader.push(b"x"), Err(TooLong));
+    assert_eq!(reader.push(b"x"), Err(EventTooLong));
 }

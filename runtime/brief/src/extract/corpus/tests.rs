@@ -38,7 +38,7 @@ fn passages(path: &str, text: &str) -> Vec<Passage> {
 fn answers(question: &str, documents: &[(&str, &str)]) -> Vec<String> {
     let reports = documents.iter().map(|(path, text)| {
         let ReaderReport { body, evidence } =
-            read::report(question, &passages(path, text), 4, ReadingStrategy::default());
+            read::read_document(question, &passages(path, text), 4, ReadingStrategy::default());
         let claims = body.claims.into_iter().map(|claim| Finding {
             text: claim.text,
             quotes: Vec::new(),

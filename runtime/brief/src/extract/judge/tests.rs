@@ -1,6 +1,6 @@
 //! Tests of the limits on the reasons given for unsupported claims.
 
-use super::{REASONS_MAX, SHOWN_BYTES_MAX, opinion};
+use super::{REASONS_MAX, SHOWN_BYTES_MAX, review_claims};
 use crate::brief::Finding;
 
 fn unbacked(bytes: usize) -> Finding {
@@ -14,7 +14,7 @@ fn unbacked(bytes: usize) -> Finding {
 
 #[test]
 fn a_long_claim_is_truncated() {
-    let reasons = |bytes: usize| opinion(&[unbacked(bytes)]).reasons;
+    let reasons = |bytes: usize| review_claims(&[unbacked(bytes)]).reasons;
     let whole = reasons(SHOWN_BYTES_MAX);
     assert!(whole[0].contains(&"x".repeat(SHOWN_BYTES_MAX)), "{whole:?}");
     assert_eq!(reasons(SHOWN_BYTES_MAX + 1), whole);
@@ -23,7 +23,7 @@ fn a_long_claim_is_truncated() {
 #[test]
 fn reasons_are_limited() {
     for count in [REASONS_MAX, REASONS_MAX + 1] {
-        let told = opinion(&vec![unbacked(1); count]);
+        let told = review_claims(&vec![unbacked(1); count]);
         assert_eq!((told.accept, told.reasons.len()), (false, REASONS_MAX));
     }
 }

@@ -47,7 +47,7 @@ const GROUPS: &str = "enable activate turn
     nine 9
     ten 10";
 
-static STEMMED: LazyLock<Vec<Vec<String>>> = LazyLock::new(|| {
+static STEMMED_GROUPS: LazyLock<Vec<Vec<String>>> = LazyLock::new(|| {
     GROUPS
         .lines()
         .map(|line| Language::english().terms(line))
@@ -60,7 +60,7 @@ pub(super) fn lookup<'a>(
     language: &Language,
 ) -> impl Iterator<Item = &'static String> + use<'a> {
     let is_english = std::ptr::eq(language, Language::english());
-    let groups = STEMMED
+    let groups = STEMMED_GROUPS
         .iter()
         .filter(move |group| is_english && group.contains(term));
     groups.flatten()

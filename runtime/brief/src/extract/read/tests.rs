@@ -48,7 +48,7 @@ fn passage(heading: &str, text: &str) -> Passage {
 }
 
 fn first(passages: &[Passage], args: &str) -> String {
-    let answer = report(
+    let answer = read_document(
         QUESTION,
         passages,
         1,
@@ -112,7 +112,7 @@ fn an_irrelevant_text_yields_no_claims() {
 
 #[test]
 fn a_strategy_can_limit_the_claims() {
-    let answer = report(
+    let answer = read_document(
         QUESTION,
         &incident(),
         4,
@@ -131,7 +131,7 @@ fn every_strategy_keeps_the_best_match() {
     );
     let best = first(&passages, "{}");
     for args in crate::extract::STRATEGIES {
-        let claims = report(
+        let claims = read_document(
             QUESTION,
             &passages,
             2,
@@ -152,12 +152,12 @@ fn the_number_of_compared_sentences_is_limited() {
     let sentence =
         |number| format!("The outage of the gateway was noticed on floor {number} within minutes. ");
     let text: String = (0..=COMPARED_MAX).map(sentence).collect();
-    assert_eq!(most_central(&text, usize::MAX).len(), COMPARED_MAX);
+    assert_eq!(most_central_sentences(&text, usize::MAX).len(), COMPARED_MAX);
     let passages: Vec<Passage> = (0..=COMPARED_MAX)
         .map(|number| passage("Summary", &sentence(number)))
         .collect();
     for question in ["Summarize this.", "When was the outage noticed?"] {
-        let claims = report(question, &passages, usize::MAX, ReadingStrategy::default())
+        let claims = read_document(question, &passages, usize::MAX, ReadingStrategy::default())
             .body
             .claims;
         assert!((1..=COMPARED_MAX).contains(&claims.len()), "{question}");

@@ -1,6 +1,6 @@
 //! Tests of sentence splitting, and of filtering out text that is not a sentence.
 
-use super::{CHARS_MAX, as_claim, split, standalone_score};
+use super::{CHARS_MAX, split, standalone_score, to_claim_text};
 use crate::extract::words::Language;
 
 fn sentences(text: &str) -> Vec<&str> {
@@ -88,14 +88,14 @@ fn a_self_contained_sentence_scores_higher() {
 #[test]
 fn list_markers_are_stripped_from_claims() {
     assert_eq!(
-        as_claim("- Use `clap` for\n arguments"),
+        to_claim_text("- Use `clap` for\n arguments"),
         "Use `clap` for arguments."
     );
-    assert_eq!(as_claim("12. Do this first."), "Do this first.");
-    assert_eq!(as_claim("--force skips it"), "--force skips it.");
-    assert_eq!(as_claim("1984 was a book"), "1984 was a book.");
-    assert_eq!(as_claim("He said \"no.\""), "He said \"no.\"");
-    assert_eq!(as_claim("As follows:"), "As follows.");
+    assert_eq!(to_claim_text("12. Do this first."), "Do this first.");
+    assert_eq!(to_claim_text("--force skips it"), "--force skips it.");
+    assert_eq!(to_claim_text("1984 was a book"), "1984 was a book.");
+    assert_eq!(to_claim_text("He said \"no.\""), "He said \"no.\"");
+    assert_eq!(to_claim_text("As follows:"), "As follows.");
 }
 
 #[test]

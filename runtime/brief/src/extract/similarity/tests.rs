@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use super::{ITERATIONS_MAX, Similarity, centrality, converge, cosine, vectors};
+use super::{ITERATIONS_MAX, SimilarityIndex, centrality, converge, cosine, tf_idf_vectors};
 
 fn texts(lines: &[&str]) -> Vec<Vec<String>> {
     lines
@@ -13,7 +13,7 @@ fn texts(lines: &[&str]) -> Vec<Vec<String>> {
 
 #[test]
 fn cosine_ranges_from_zero_to_one() {
-    let vectors = vectors(&texts(&["a b c", "a b c", "d e", "a d", ""]));
+    let vectors = tf_idf_vectors(&texts(&["a b c", "a b c", "d e", "a d", ""]));
     assert!((cosine(&vectors[0], &vectors[1]) - 1.0).abs() < 1e-9);
     assert!(cosine(&vectors[0], &vectors[2]) <= 0.0);
     let some = cosine(&vectors[0], &vectors[3]);
@@ -26,7 +26,7 @@ fn cosine_ranges_from_zero_to_one() {
 
 #[test]
 fn the_most_connected_text_is_most_central() {
-    let ranks = centrality(&vectors(&texts(&["a b", "a b c d", "c d", "x y"])));
+    let ranks = centrality(&tf_idf_vectors(&texts(&["a b", "a b c d", "c d", "x y"])));
     assert!((ranks[1] - 1.0).abs() < 1e-9, "{ranks:?}");
     assert!(ranks[3] < ranks[0] && ranks[3] > 0.0, "{ranks:?}");
     assert_eq!(centrality(&[]), Vec::<f64>::new());
@@ -42,7 +42,7 @@ fn a_repetition_is_dropped_unless_a_name_or_number_differs() {
         "It is so.",
         "it is so",
     ];
-    assert_eq!(Similarity::new(&texts).distinct(), [0, 2, 3, 4]);
+    assert_eq!(SimilarityIndex::new(&texts).distinct(), [0, 2, 3, 4]);
 }
 
 #[test]

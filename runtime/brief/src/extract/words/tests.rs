@@ -1,6 +1,6 @@
 //! Tests of extracting stemmed terms from text.
 
-use super::{Language, Vocabulary, content_words, document_terms, head, is_literal, query_terms};
+use super::{Language, Vocabulary, content_words, document_terms, is_literal, query_terms, truncate_bytes};
 
 fn terms(text: &str) -> Vec<String> {
     Language::english().terms(text)
@@ -39,8 +39,8 @@ fn bags_count_terms_with_shared_ids() {
 
 #[test]
 fn head_ends_at_a_char_boundary() {
-    assert_eq!(head("aé", 2), "a");
-    assert_eq!(head("aé", 9), "aé");
+    assert_eq!(truncate_bytes("aé", 2), "a");
+    assert_eq!(truncate_bytes("aé", 9), "aé");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The outline leads with the best findings and is never empty.
 
-use super::{BACKING_MAX, CANDIDATES_MAX, OutlineLimits, RankedFindings, outline};
+use super::{BACKING_MAX, CANDIDATES_MAX, OutlineLimits, RankedFindings, build_outline};
 use crate::brief::{Finding, Quote};
 
 const ROOM: OutlineLimits = OutlineLimits {
@@ -29,7 +29,7 @@ fn copies(count: usize) -> Vec<Finding> {
 }
 
 fn claims(findings: &[Finding], room: OutlineLimits) -> Vec<String> {
-    let claims = outline(findings, room)
+    let claims = build_outline(findings, room)
         .sections
         .into_iter()
         .flat_map(|section| section.claims);
@@ -38,7 +38,7 @@ fn claims(findings: &[Finding], room: OutlineLimits) -> Vec<String> {
 
 #[test]
 fn findings_per_claim_are_limited() {
-    let written = outline(&copies(BACKING_MAX + 1), ROOM);
+    let written = build_outline(&copies(BACKING_MAX + 1), ROOM);
     assert_eq!(written.sections[0].claims[0].findings.len(), BACKING_MAX);
 }
 

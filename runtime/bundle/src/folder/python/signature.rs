@@ -37,11 +37,11 @@ pub(super) fn parse(text: &str) -> Result<PythonSignature, (String, &'static str
             "fix its syntax",
         )
     };
-    let (parameters, rest) = split_once(text, ')').ok_or_else(invalid)?;
-    let (_, body) = split_once(rest, ':').ok_or_else(invalid)?;
+    let (parameters, rest) = split_once_top_level(text, ')').ok_or_else(invalid)?;
+    let (_, body) = split_once_top_level(rest, ':').ok_or_else(invalid)?;
     let mut properties = Map::new();
     let mut required = Vec::new();
-    for parameter in split(&parameters, ',')
+    for parameter in split_top_level(&parameters, ',')
         .iter()
         .filter(|parameter| *parameter != "*")
     {
@@ -51,25 +51,25 @@ pub(super) fn parse(text: &str) -> Result<PythonSignature, (String, &'static str
                 "name each parameter",
             ));
         }
-        let (declared, default) =
-            split_once(parameter, '=').map_or((parameter.clone(), None), |(left, right)| (left, Some(right)));
+        let (declared, default) = split_once_top_level(parameter, '=')
+            .map_or((parameter.clone(), None), |(left, right)| (left, Some(right)));
         let (name, annotation) = declared.split_once(':').unwrap_or((&declared, "Any"));
         let name = name.trim();
-        let mut schema = schema(annotation).ok_or_else(|| {
+        let mut schema = annotation_schema(annotation).ok_or_else(|| {
             let remedy = "use str, int, float, bool, list, dict, Literal or None";
             (
                 format!("the type `{}` of `{name}` has no JSON form", annotation.trim()),
                 remedy,
             )
         })?;
-        match default.map(literal) {
+        match default.map(parse_literal) {
             None => required.push(name.to_owned()),
             Some(Some(value)) => schema["default"] = value,
             Some(None) => {}
         }
         properties.insert(name.to_owned(), schema);
     }
-    let description = apply_docstring(docstring(body).unwrap_or_default(), &mut properties);
+    let description = apply_docstring(extract_docstring(body).unwrap_or_default(), &mut properties);
     if description.is_empty() {
         return Err((
             "the function has no docstring".to_owned(),
@@ -83,7 +83,7 @@ pub(super) fn parse(text: &str) -> Result<PythonSignature, (String, &'static str
 }
 
 /// Splits at the first separator outside brackets, strings and comments. The first part has no comments.
-fn split_once(text: &str, separator: char) -> Option<(String, &str)> {
+fn split_once_top_level(text: &str, separator: char) -> Option<(String, &str)> {
     let mut first = String::new();
     let mut depth = 0_usize;
     let mut quote = None;
@@ -114,9 +114,9 @@ fn split_once(text: &str, separator: char) -> Option<(String, &str)> {
 /// Maximum depth of brackets, which limits the recursion over types.
 const DEPTH_MAX: usize = 16;
 
-fn split(mut text: &str, separator: char) -> Vec<String> {
+fn split_top_level(mut text: &str, separator: char) -> Vec<String> {
     let mut parts = Vec::new();
-    while let Some((part, rest)) = split_once(text, separator) {
+    while let Some((part, rest)) = split_once_top_level(text, separator) {
         parts.push(part.trim().to_owned());
         text = rest;
     }
@@ -125,17 +125,17 @@ fn split(mut text: &str, separator: char) -> Vec<String> {
     parts
 }
 
-fn schema(annotation: &str) -> Option<Value> {
-    let options = split(annotation, '|');
+fn annotation_schema(annotation: &str) -> Option<Value> {
+    let options = split_top_level(annotation, '|');
     let [annotation] = &options[..] else {
         return any_of(&options);
     };
-    if let Some(Value::String(quoted)) = literal(annotation) {
-        return schema(&quoted);
+    if let Some(Value::String(quoted)) = parse_literal(annotation) {
+        return annotation_schema(&quoted);
     }
     let generic = annotation.strip_suffix(']').and_then(|text| text.split_once('['));
     let (name, inner) = generic.unwrap_or((annotation, ""));
-    let inner = split(inner, ',');
+    let inner = split_top_level(inner, ',');
     Some(match (name.trim().rsplit('.').next()?, &inner[..]) {
         ("Any" | "object", []) => json!({}),
         ("str", []) => json!({ "type": "string" }),
@@ -144,15 +144,20 @@ fn schema(annotation: &str) -> Option<Value> {
         ("bool", []) => json!({ "type": "boolean" }),
         ("None", []) => json!({ "type": "null" }),
         ("list" | "List", []) => json!({ "type": "array", "items": {} }),
-        ("list" | "List" | "Sequence", [item]) => json!({ "type": "array", "items": schema(item)? }),
+        ("list" | "List" | "Sequence", [item]) => {
+            json!({ "type": "array", "items": annotation_schema(item)? })
+        }
         ("dict" | "Dict", []) => json!({ "type": "object" }),
         ("dict" | "Dict" | "Mapping", [key, value]) if key == "str" => {
-            json!({ "type": "object", "additionalProperties": schema(value)? })
+            json!({ "type": "object", "additionalProperties": annotation_schema(value)? })
         }
         ("Optional", [inner]) => any_of(&[inner.clone(), "None".to_owned()])?,
         ("Union", options) => any_of(options)?,
         ("Literal", values) => {
-            let values: Vec<Value> = values.iter().map(|value| literal(value)).collect::<Option<_>>()?;
+            let values: Vec<Value> = values
+                .iter()
+                .map(|value| parse_literal(value))
+                .collect::<Option<_>>()?;
             if values.iter().all(Value::is_string) {
                 json!({ "type": "string", "enum": values })
             } else {
@@ -160,8 +165,8 @@ fn schema(annotation: &str) -> Option<Value> {
             }
         }
         ("Annotated", [inner, note]) => {
-            let mut schema = schema(inner)?;
-            schema["description"] = literal(note).filter(Value::is_string)?;
+            let mut schema = annotation_schema(inner)?;
+            schema["description"] = parse_literal(note).filter(Value::is_string)?;
             schema
         }
         _ => return None,
@@ -171,12 +176,12 @@ fn schema(annotation: &str) -> Option<Value> {
 fn any_of(options: &[String]) -> Option<Value> {
     let schemas: Vec<Value> = options
         .iter()
-        .map(|option| schema(option))
+        .map(|option| annotation_schema(option))
         .collect::<Option<_>>()?;
     (!schemas.is_empty()).then(|| json!({ "anyOf": schemas }))
 }
 
-fn literal(text: &str) -> Option<Value> {
+fn parse_literal(text: &str) -> Option<Value> {
     match text.trim() {
         "True" => Some(true.into()),
         "False" => Some(false.into()),
@@ -188,7 +193,7 @@ fn literal(text: &str) -> Option<Value> {
     }
 }
 
-fn docstring(mut body: &str) -> Option<&str> {
+fn extract_docstring(mut body: &str) -> Option<&str> {
     while let Some(comment) = body.trim_start().strip_prefix('#') {
         body = comment.split_once('\n')?.1;
     }

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{BundleReader, TOOLS, is_json_pointer, properties};
+use super::{BundleReader, TOOLS, is_json_pointer, property_names};
 use crate::parse_file::hint;
 
 /// The call that undoes a write.
@@ -31,7 +31,7 @@ impl BundleReader<'_> {
     pub(super) fn resolve_undo(&mut self, name: &str, line: usize, file: UndoFile) {
         let tools = &self.parsed.bundle.tools;
         // Errors in either tool's file are already reported.
-        let is_broken = !tools.contains_key(&file.tool) && self.path_of(&file.tool).is_some();
+        let is_broken = !tools.contains_key(&file.tool) && self.tool_file_path(&file.tool).is_some();
         let Some(tool) = tools.get(name).filter(|_| !is_broken) else {
             return;
         };
@@ -44,14 +44,14 @@ impl BundleReader<'_> {
                 self.parsed.bundle.tools.insert(name.to_owned(), Arc::new(tool));
             }
             Err((message, remedy)) => {
-                self.file = self.path_of(name).unwrap_or_default();
+                self.file = self.tool_file_path(name).unwrap_or_default();
                 self.error(line, message, remedy);
             }
         }
     }
 
     /// Returns the file that defines a tool.
-    fn path_of(&self, tool: &str) -> Option<String> {
+    fn tool_file_path(&self, tool: &str) -> Option<String> {
         let paths = ["toml", "py"].map(|ending| format!("{TOOLS}/{tool}.{ending}"));
         paths.into_iter().find(|path| self.files.contains_key(path))
     }
@@ -110,8 +110,8 @@ fn resolve(tools: &BTreeMap<String, Arc<BundleTool>>, name: &str, file: UndoFile
 
 /// Returns the default `take`, which passes each argument that both tools have.
 fn default_take(undone: &BundleTool, target: &BundleTool) -> BTreeMap<String, String> {
-    let given = properties(&undone.arguments);
-    let shared = properties(&target.arguments)
+    let given = property_names(&undone.arguments);
+    let shared = property_names(&target.arguments)
         .into_iter()
         .filter(|name| given.contains(name));
     let source = |name: &str| format!("args#/{}", name.replace('~', "~0").replace('/', "~1"));
@@ -146,7 +146,7 @@ fn check_source(undone: &BundleTool, source: &str) -> Result<(), UndoError> {
 
 /// Returns a hint if the schema lists its properties and `name` is not one of them.
 fn unknown_property_hint(schema: &Value, name: &str) -> Option<String> {
-    let known = properties(schema);
+    let known = property_names(schema);
     let is_listed = !known.is_empty() || schema["additionalProperties"] == false;
     (is_listed && !known.contains(&name)).then(|| hint(name, &known))
 }

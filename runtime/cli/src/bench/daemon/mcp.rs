@@ -17,7 +17,7 @@ use crate::bench::{SampleSpread, write_tree};
 const CALLS: u32 = 20;
 
 /// A role's script that calls the tool named in its goal, and fails if any call fails.
-const CALLER: &str = r#"read -r task
+const CALLER_SCRIPT: &str = r#"read -r task
 tool=${task#*\"goal\":\"} && tool=${tool%%\"*} && calls=0
 echo '{"tool":{"name":"mcp__s__list","args":{}}}' && read -r result
 while [ "$tool" != none ] && [ $((calls += 1)) -le "$1" ]; do
@@ -28,7 +28,7 @@ done
 echo '{"finish":"done"}'
 "#;
 
-const SERVER: &str = r#"while read -r line; do
+const SERVER_SCRIPT: &str = r#"while read -r line; do
     case $line in
     *server/discover*) result='"supportedVersions":["2026-07-28"],"capabilities":{"tools":{}},"ttlMs":0,"cacheScope":"private"' ;;
     *tools/list*) result='"tools":[{"name":"list","inputSchema":{"type":"object"}}],"ttlMs":0,"cacheScope":"private"' ;;
@@ -65,8 +65,8 @@ pub async fn mcp(options: &DaemonOptions) -> Result<McpCost, UserError> {
     let tool = json!({ "effect": "read", "description": "", "arguments": { "type": "object" } });
     let files = [
         ("bundle/roles/agent.md", &*role),
-        ("bundle/programs/caller.sh", CALLER),
-        ("bundle/programs/server.sh", SERVER),
+        ("bundle/programs/caller.sh", CALLER_SCRIPT),
+        ("bundle/programs/server.sh", SERVER_SCRIPT),
         ("bundle/.mcp.json", &servers.to_string()),
         (
             "bundle/mcp.lock.json",
@@ -75,7 +75,7 @@ pub async fn mcp(options: &DaemonOptions) -> Result<McpCost, UserError> {
     ];
     write_tree(folder.path(), &files)?;
     let subject = KnowledgeBenchDaemon::start(&options.program, folder.path(), "data").await?;
-    let cpu_ms = |tool: &str| subject.cpu_ms(repeat_n(tool.to_owned(), options.common.n));
+    let cpu_ms = |tool: &str| subject.measure_cpu_ms(repeat_n(tool.to_owned(), options.common.n));
     let mut turns = Vec::new();
     for _ in 0..=options.common.repetitions {
         let none = cpu_ms("none").await?;

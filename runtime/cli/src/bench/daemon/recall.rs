@@ -13,12 +13,12 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::Serialize;
 use serde_json::json;
 
-use super::{DaemonOptions, KnowledgeBenchDaemon, elapsed_ms, goal, scope_of, write_fixture};
+use super::{DaemonOptions, KnowledgeBenchDaemon, elapsed_ms, goal, signal_scope, write_fixture};
 use crate::bench::chat::ChatServer;
 use crate::bench::{SampleSpread, parse, quantile};
 
 /// Maximum number of requests in flight.
-const IN_FLIGHT: usize = 64;
+const IN_FLIGHT_MAX: usize = 64;
 
 /// The latency of recalls and the throughput of outcomes.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -104,7 +104,7 @@ async fn measure(
     let n = options.common.n;
     let recall = |number: usize| async move {
         let task = goal(2 * repetition * n + number);
-        let query = parse(json!({ "task": task, "kind": scope_of(number, options) }))?;
+        let query = parse(json!({ "task": task, "kind": signal_scope(number, options) }))?;
         knowledge.recall(query).await
     };
     let start = clock.mono();
@@ -114,7 +114,7 @@ async fn measure(
         let recalled = recall(number).await?;
         Ok::<_, UserError>((recalled, clock.mono().saturating_sub(due).as_secs_f64() * 1e3))
     };
-    let recalls = stream::iter(0..n).map(timed).buffer_unordered(IN_FLIGHT);
+    let recalls = stream::iter(0..n).map(timed).buffer_unordered(IN_FLIGHT_MAX);
     let (recalled, mut latencies): (Vec<RecallResponse>, Vec<f64>) = recalls.try_collect().await?;
     latencies.sort_by(f64::total_cmp);
 
@@ -123,12 +123,12 @@ async fn measure(
         knowledge.outcome(report).await
     });
     let mut counted = 0_u32;
-    let reporting = outcomes.buffer_unordered(IN_FLIGHT).try_for_each(|response| {
+    let reporting = outcomes.buffer_unordered(IN_FLIGHT_MAX).try_for_each(|response| {
         counted += u32::from(response.counted);
         std::future::ready(Ok(()))
     });
     let reporting_ms = elapsed_ms(reporting).await?;
-    let unpaced = stream::iter(n..2 * n).map(recall).buffer_unordered(IN_FLIGHT);
+    let unpaced = stream::iter(n..2 * n).map(recall).buffer_unordered(IN_FLIGHT_MAX);
     let recalling_ms = elapsed_ms(unpaced.map_ok(drop).try_collect::<()>()).await?;
     let lessons: usize = recalled.iter().map(|recalled| recalled.lessons.len()).sum();
     Ok(RecallSample {

@@ -17,13 +17,13 @@ use crate::bench::child::{submit, wait_for_end};
 use crate::bench::{SampleSpread, parse, require_success, write_tree};
 
 /// The number of additional commands that the longer job of each repetition runs.
-const COMMANDS: u32 = 50;
+const EXTRA_COMMANDS: u32 = 50;
 
 /// The number of 63-byte lines in a file.
 const LINES: usize = 64;
 
 /// A role's script that runs as many commands as its goal specifies. Each command changes one file.
-const CALLER: &str = r#"read -r task
+const CALLER_SCRIPT: &str = r#"read -r task
 count=${task#*\"goal\":\"} && count=${count%%\"*}
 while [ $((count -= 1)) -ge 0 ]; do
     printf '{"tool":{"name":"bash","args":{"command":"echo %s >> 0/0.txt"}}}\n' "$count"
@@ -60,7 +60,7 @@ pub async fn workspace(options: &DaemonOptions) -> Result<WorkspaceCost, UserErr
         folder.path(),
         &[
             ("bundle/roles/agent.md", role),
-            ("bundle/programs/caller.sh", CALLER),
+            ("bundle/programs/caller.sh", CALLER_SCRIPT),
         ],
     )?;
     let subject = KnowledgeBenchDaemon::start(&options.program, folder.path(), "data").await?;
@@ -72,11 +72,11 @@ pub async fn workspace(options: &DaemonOptions) -> Result<WorkspaceCost, UserErr
     let mut version_bytes = 0;
     for repetition in 0..=options.common.repetitions {
         let mut times = [0.0; 2];
-        for (index, commands) in [1, 1 + COMMANDS].into_iter().enumerate() {
+        for (index, commands) in [1, 1 + EXTRA_COMMANDS].into_iter().enumerate() {
             write_files(&project, n, 2 * repetition + index)?;
             let spec = json!({
                 "name": "bench", "goal": commands.to_string(), "bundle": "bench", "inputs": [{ "path": "project" }],
-                "workspace": true, "work": { "steps_per_task_max": 2 * COMMANDS },
+                "workspace": true, "work": { "steps_per_task_max": 2 * EXTRA_COMMANDS },
             });
             let started = clock.mono();
             let job_id = submit(services, parse(spec)?).await?;
@@ -91,7 +91,7 @@ pub async fn workspace(options: &DaemonOptions) -> Result<WorkspaceCost, UserErr
             times[0],
             copy_ms,
             times[0] / copy_ms,
-            (times[1] - times[0]) / f64::from(COMMANDS),
+            (times[1] - times[0]) / f64::from(EXTRA_COMMANDS),
         ]);
     }
     subject.daemon.kill().await?;

@@ -25,7 +25,7 @@ use anthill_contracts::ports::fleet::{PeerCard, PeerEvents};
 use anthill_contracts::ports::knowledge::{Knowledge as _, KnowledgeError, KnowledgeStore};
 use anthill_contracts::ports::transport::Transport;
 use anthill_fleet::{Credentials, FLEET_DIR, JoinRights, Links, LinksArguments, join};
-use anthill_knowledge::{Builtin, KnowledgeArguments, KnowledgeHandle, Params, ReplicationArguments};
+use anthill_knowledge::{BuiltinSignal, KnowledgeArguments, KnowledgeHandle, Params, ReplicationArguments};
 use anthill_signals::base::Contribution;
 use anthill_store::{KnowledgeDb, MemoryKnowledge, StoreOptions};
 use futures::StreamExt as _;
@@ -67,7 +67,7 @@ pub(super) struct BenchFleet {
     clock: Arc<dyn Clock>,
     nodes: Vec<BenchFleetNode>,
     /// One strategy per run; see [`run_strategy`].
-    strategies: Arc<[Builtin]>,
+    strategies: Arc<[BuiltinSignal]>,
     runs: usize,
     is_on_disk: bool,
     is_lossy: Arc<AtomicBool>,
@@ -146,7 +146,7 @@ impl BenchFleet {
     /// Starts `count` nodes, with enough built-in strategies for `runs` runs.
     pub(super) async fn start(dir: &Path, count: usize, runs: usize) -> Result<Self, UserError> {
         let files = count * (count - 1) / 2 * FILES_PER_PAIR + count * FILES_PER_NODE;
-        open_files::demand(files as u64)?;
+        open_files::require_limit(files as u64)?;
         let folder = tempfile::Builder::new().prefix("anthill-bench-").tempdir_in(dir);
         let mut fleet = Self {
             clock: boot::clock(),
@@ -380,7 +380,7 @@ async fn wait_for_outcome(
             Ok(()) = arrivals.changed() => recalls.push(knowledge.recall(recall_request(run))),
             Some(receipt) = recalls.next() => {
                 let receipt = receipt?;
-                if reads_outcome(&receipt) {
+                if reflects_outcome(&receipt) {
                     return Ok(receipt.at);
                 }
             }
@@ -397,7 +397,7 @@ fn timeout_error(what: &str) -> UserError {
 }
 
 /// Returns a scope that is unique to a run, so that there is no prior knowledge of it.
-fn scope(run: usize) -> ScopePath {
+fn run_scope(run: usize) -> ScopePath {
     let scope = format!("bench-{run}").parse();
     scope.expect("a word and a number are a name")
 }
@@ -407,9 +407,9 @@ fn strategy_arguments(run: usize) -> String {
 }
 
 /// Returns the only strategy for a run's task, so that every recall for the task is shown it.
-fn run_strategy(run: usize) -> Builtin {
-    Builtin {
-        scope: scope(run),
+fn run_strategy(run: usize) -> BuiltinSignal {
+    BuiltinSignal {
+        scope: run_scope(run),
         polarity: Polarity::Do,
         body: SignalBody::Action {
             schema: SCHEMA.to_owned(),
@@ -433,7 +433,7 @@ fn recall_request(run: usize) -> RecallRequest {
         cut: None,
         peers: 1,
         tenant: TenantId::default(),
-        scope: scope(run),
+        scope: run_scope(run),
         bundle: BundleClass::default(),
         text: String::new(),
         state: BTreeMap::new(),
@@ -471,6 +471,6 @@ fn success_report(receipt: Receipt, at: Timestamp) -> RunReport {
 
 /// Whether a receipt reflects the run's outcome. The strategy's expected gain is zero before the run, and
 /// positive afterwards.
-fn reads_outcome(receipt: &Receipt) -> bool {
+fn reflects_outcome(receipt: &Receipt) -> bool {
     receipt.exposures.iter().any(|exposure| exposure.mean_micro > 0)
 }

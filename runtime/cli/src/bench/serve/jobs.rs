@@ -7,7 +7,7 @@ use anthill_contracts::job::spec::JobSpec;
 use serde::Serialize;
 
 use super::{BenchHost, HostPair, ServeOptions};
-use crate::bench::agents::jobs as agent_jobs;
+use crate::bench::agents::job_specs as agent_jobs;
 use crate::bench::interleave::{RoundTimings, RunTimings, measure_interleaved, time_concurrently};
 use crate::bench::{MedianEstimate, SampleSpread, noop_job};
 
@@ -63,7 +63,7 @@ pub struct ServedAgents {
 }
 
 /// Measures a job of no-op tasks.
-pub(super) async fn tasks(pair: &HostPair, options: &ServeOptions) -> Result<ServedTasks, UserError> {
+pub(super) async fn measure_tasks(pair: &HostPair, options: &ServeOptions) -> Result<ServedTasks, UserError> {
     let n = options.common.n;
     let parallel = options.common.parallel;
     let job = |_: &Path| noop_job(n, parallel).map(|job| vec![job]);
@@ -86,7 +86,10 @@ pub(super) async fn tasks(pair: &HostPair, options: &ServeOptions) -> Result<Ser
 }
 
 /// Measures concurrent agents.
-pub(super) async fn agents(pair: &HostPair, options: &ServeOptions) -> Result<ServedAgents, UserError> {
+pub(super) async fn measure_agents(
+    pair: &HostPair,
+    options: &ServeOptions,
+) -> Result<ServedAgents, UserError> {
     let jobs = |documents: &Path| agent_jobs(documents, options.agents);
     let measuring = |host| measure(pair, host, &jobs);
     let turns = measure_interleaved(options.common.repetitions, HOSTS, measuring).await?;
@@ -111,12 +114,12 @@ async fn measure(
     host: BenchHost,
     jobs: &impl Fn(&Path) -> Result<Vec<JobSpec>, UserError>,
 ) -> Result<RunTimings, UserError> {
-    let specs = jobs(&pair.documents(host))?;
+    let specs = jobs(&pair.documents_path(host))?;
     let before = pair.cpu_times();
     let before_around = pair.server.cpu_seconds().await;
     let runs = specs.into_iter().map(|spec| pair.run(host, spec));
     let wall = time_concurrently(&pair.embedded.clock, runs).await?;
-    pair.settle(host).await?;
+    pair.wait_for_query_tables(host).await?;
     let harness_cpu = pair.server.cpu_seconds().await - before_around;
     Ok(RunTimings {
         cpu: pair.cpu_times().since(&before) - harness_cpu,

@@ -31,7 +31,7 @@ const WRITE_CONCURRENCY: usize = 1024;
 pub struct StartupTimes {
     /// Time from process start until `/readyz` succeeds, with an empty data directory.
     pub ready_ms: SampleSpread,
-    /// The upper limit that `ready_ms` should meet.
+    /// The upper limit that `measure_ready_ms` should meet.
     pub ready_ms_max: f64,
     /// Number of unfinished jobs left by a previous daemon.
     pub open_jobs: usize,
@@ -46,14 +46,14 @@ pub(super) async fn start(pair: &HostPair, options: &ServeOptions) -> Result<Sta
     let mut empty = Vec::new();
     for repetition in 0..repetitions {
         let data_dir = pair.folder.path().join(format!("empty{repetition}"));
-        empty.push(ready_ms(pair, options, &data_dir).await?);
+        empty.push(measure_ready_ms(pair, options, &data_dir).await?);
     }
     let data_dir = pair.folder.path().join("left");
     write_open_jobs(pair, &data_dir, options.open_jobs).await?;
     let mut left = Vec::new();
     // The directory can be reused, because each daemon is killed before it has resumed more than a few jobs.
     for _ in 0..repetitions {
-        left.push(ready_ms(pair, options, &data_dir).await?);
+        left.push(measure_ready_ms(pair, options, &data_dir).await?);
     }
     Ok(StartupTimes {
         ready_ms: SampleSpread::of(empty),
@@ -65,7 +65,11 @@ pub(super) async fn start(pair: &HostPair, options: &ServeOptions) -> Result<Sta
 }
 
 /// Starts a daemon on `data_dir`, measures the time until it is ready, and kills it.
-async fn ready_ms(pair: &HostPair, options: &ServeOptions, data_dir: &Path) -> Result<f64, UserError> {
+async fn measure_ready_ms(
+    pair: &HostPair,
+    options: &ServeOptions,
+    data_dir: &Path,
+) -> Result<f64, UserError> {
     let clock = &pair.embedded.clock;
     let started = clock.mono();
     let daemon = ChildDaemon::start(&options.program, &pair.config, data_dir).await?;

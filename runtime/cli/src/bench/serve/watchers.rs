@@ -107,7 +107,11 @@ async fn run_job(
     watchers: usize,
 ) -> Result<WatchersSample, UserError> {
     pair.server.hold();
-    let job_id = submit(&pair.client, job(common, &pair.documents(BenchHost::Daemon))?).await?;
+    let job_id = submit(
+        &pair.client,
+        job_spec(common, &pair.documents_path(BenchHost::Daemon))?,
+    )
+    .await?;
     let connecting = stream::iter(0..watchers).map(|_| WatcherConnection::connect(pair, job_id));
     let connected: Vec<WatcherConnection> = connecting
         .buffer_unordered(CONNECT_CONCURRENCY)
@@ -126,7 +130,7 @@ async fn run_job(
 }
 
 /// Returns a job whose measured tasks start only after an agent has received its model responses.
-fn job(common: &BenchOptions, documents: &Path) -> Result<JobSpec, UserError> {
+fn job_spec(common: &BenchOptions, documents: &Path) -> Result<JobSpec, UserError> {
     let items: Vec<String> = (0..common.n).map(|index| format!("item {index}")).collect();
     let spec = json!({
         "name": "watched",
@@ -172,7 +176,7 @@ impl WatcherConnection {
             "GET /v1/jobs/{job_id}/events HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {}\r\n\r\n",
             pair.daemon.key()
         );
-        let stream = TcpStream::connect(pair.daemon.http()).await;
+        let stream = TcpStream::connect(pair.daemon.http_address()).await;
         let mut watcher = Self {
             stream: stream.map_err(|error| connection_error(&error))?,
             tally: EventTally::default(),

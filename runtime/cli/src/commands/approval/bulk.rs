@@ -65,12 +65,12 @@ fn answer(
     console: &mut Console,
 ) -> Result<u8, CommandFailure> {
     let setting = common.load_settings(None)?;
-    let calls = calls::list_in(&setting, Some(&selection.job), Some(CallState::Waiting), |row| {
+    let calls = calls::list_with_context(&setting, Some(&selection.job), Some(CallState::Waiting), |row| {
         row.tool == selection.tool
     })?;
     let counted = format!(
         "{} of `{}`",
-        display::counted(calls.len() as u64, "waiting call"),
+        display::count_with_noun(calls.len() as u64, "waiting call"),
         escape::line(&selection.tool)
     );
     if calls.is_empty() || selection.confirm.is_some_and(|number| number != calls.len()) {

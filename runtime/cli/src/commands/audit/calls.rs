@@ -69,7 +69,7 @@ pub(in crate::commands) fn list(
         return Err(UserError::new(&codes::USAGE, message).into());
     }
     let setting = common.load_settings(None)?;
-    let calls = blocking::block_on(read(&setting, arguments))?;
+    let calls = blocking::block_on(read_calls(&setting, arguments))?;
     if console.is_json() {
         console.document(&json!({ "calls": calls }))?;
     } else if arguments.csv {
@@ -80,14 +80,14 @@ pub(in crate::commands) fn list(
     Ok(0)
 }
 
-async fn read(
+async fn read_calls(
     setting: &CommandContext,
     arguments: &CallsArguments,
 ) -> Result<Vec<AuditedCall>, CommandFailure> {
     let tenant = arguments.tenant.as_ref();
     let jobs = match connect::daemon_services(setting, tenant.cloned()).await? {
         Some(services) => services.jobs,
-        None => connect::jobs(setting).await?,
+        None => connect::job_reads(setting).await?,
     };
     let mut query = CallAuditQuery {
         since: arguments.since,
@@ -123,7 +123,7 @@ fn to_table(calls: &[AuditedCall]) -> String {
     ]);
     for call in calls {
         table.add_row([
-            display::moment(call.at),
+            display::timestamp(call.at),
             call.tenant.to_string(),
             call.job_id.to_string(),
             escape::line(&call.tool),
@@ -163,7 +163,7 @@ fn to_csv(calls: &[AuditedCall]) -> Result<Vec<u8>, csv::Error> {
             call.outcome.as_str(),
             &call.detail,
         ];
-        writer.write_record(record.map(text_cell))?;
+        writer.write_record(record.map(escape_cell))?;
     }
     writer.flush()?;
     drop(writer);
@@ -171,7 +171,7 @@ fn to_csv(calls: &[AuditedCall]) -> Result<Vec<u8>, csv::Error> {
 }
 
 /// Escapes a CSV cell so that a spreadsheet reads it as text, and so that it cannot control a terminal.
-fn text_cell(text: &str) -> String {
+fn escape_cell(text: &str) -> String {
     let is_formula = text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']);
     // A spreadsheet would turn `007` into 7, and `1-2` into a date.
     let is_number = !text.is_empty()
@@ -191,13 +191,13 @@ fn parse_time(text: &str, now: Timestamp) -> Result<Timestamp, String> {
         let span = humantime::parse_duration(text).ok()?.as_millis();
         Some(now.0.saturating_sub(u64::try_from(span).ok()?))
     };
-    let at = rfc3339(text).or_else(|| rfc3339(&format!("{text}T00:00:00Z")));
+    let at = parse_rfc3339(text).or_else(|| parse_rfc3339(&format!("{text}T00:00:00Z")));
     let expected = "expected a time such as `2026-03-01T09:00:00Z`, a date such as `2026-03-01`, or a duration such as `2h`";
     at.or_else(ago).map(Timestamp).ok_or_else(|| expected.to_owned())
 }
 
 /// Returns the milliseconds since the Unix epoch. A time without an offset is in UTC.
-fn rfc3339(text: &str) -> Option<u64> {
+fn parse_rfc3339(text: &str) -> Option<u64> {
     let text = text.to_ascii_uppercase();
     // `humantime` parses only UTC. A sign after the date starts an offset.
     let (local, east_ms) = match text.rfind(['+', '-']).filter(|at| *at > "YYYY-MM-DD".len()) {

@@ -23,7 +23,8 @@ pub(super) fn rollback_lines(rollback: &RestoreRollback, call: &CliInvocation) -
     sections.extend(rollback.control.iter().flat_map(control_sections));
     sections.extend(rollback.journal.iter().flat_map(journal_sections));
     if let Some(knowledge) = &rollback.knowledge {
-        let lost = (knowledge.signals_lost > 0).then(|| display::counted(knowledge.signals_lost, "signal"));
+        let lost =
+            (knowledge.signals_lost > 0).then(|| display::count_with_noun(knowledge.signals_lost, "signal"));
         sections.push(section("knowledge learned since, which is lost", lost));
         let heading =
             "knowledge revoked since, which can be used again; revoke it with `anthill knowledge revoke`";
@@ -143,7 +144,7 @@ fn journal_sections(journal: &JournalChanges) -> Vec<Section> {
 }
 
 /// Whether all of the replaced data could be compared with the backup.
-pub(super) fn is_complete(rollback: &RestoreRollback) -> bool {
+pub(super) fn is_fully_compared(rollback: &RestoreRollback) -> bool {
     rollback.problems.is_empty()
         && rollback
             .journal
@@ -158,7 +159,7 @@ pub(super) fn unknown_changes_warning(
     rollback: Option<&RestoreRollback>,
 ) -> Option<String> {
     let why = match rollback {
-        Some(rollback) if is_complete(rollback) => return None,
+        Some(rollback) if is_fully_compared(rollback) => return None,
         Some(rollback) => {
             let unreadable = rollback
                 .journal
@@ -166,7 +167,7 @@ pub(super) fn unknown_changes_warning(
                 .map(|journal| journal.unreadable_jobs)
                 .find(|jobs| *jobs > 0);
             let unreadable =
-                unreadable.map(|jobs| format!("{} cannot be read", display::counted(jobs, "job")));
+                unreadable.map(|jobs| format!("{} cannot be read", display::count_with_noun(jobs, "job")));
             let reasons: Vec<String> = rollback.problems.iter().cloned().chain(unreadable).collect();
             reasons.join("; ")
         }
@@ -175,7 +176,7 @@ pub(super) fn unknown_changes_warning(
     Some(format!(
         "a restore rolls back everything since {} UTC: revoked API keys, nodes and knowledge are valid again; newer keys, jobs \
          and holds are lost; budgets no longer count the spending; and a resumed job could repeat its writes ({why})",
-        display::moment(manifest.created_at)
+        display::timestamp(manifest.created_at)
     ))
 }
 
@@ -184,7 +185,7 @@ pub(super) fn resuming_jobs_warning(manifest: &BackupManifest) -> Option<String>
     (manifest.unfinished_jobs > 0).then(|| {
         format!(
             "the backup has {}, which a daemon resumes at its start; to prevent that, run `anthill job cancel JOB` first",
-            display::counted(manifest.unfinished_jobs, "unfinished job")
+            display::count_with_noun(manifest.unfinished_jobs, "unfinished job")
         )
     })
 }

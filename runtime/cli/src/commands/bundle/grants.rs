@@ -116,7 +116,7 @@ impl BundleGrant {
 }
 
 /// Returns the non-empty grants of a bundle's roles, checks and tools.
-pub(super) fn in_bundle(bundle: &Bundle) -> Vec<BundleGrant> {
+pub(super) fn collect_grants(bundle: &Bundle) -> Vec<BundleGrant> {
     let bash = bundle.bash.iter();
     let mut all: Vec<BundleGrant> = bash
         .map(|program| BundleGrant::for_program("tool bash".to_owned(), program))

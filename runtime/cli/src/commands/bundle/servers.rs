@@ -112,7 +112,7 @@ pub(super) fn lock(
         for warning in bundles::read_servers(dir)?.0.warnings {
             notices::notice(&format!("warning: {warning}"));
         }
-        print(&compare(&old, &new), console)?;
+        print(&diff_lock_files(&old, &new), console)?;
     }
     fail_on_problems(&problems)
 }
@@ -145,7 +145,7 @@ fn warn_about_paths(dir: &Path, server: &McpServer) {
     }
 }
 
-fn compare(old: &McpLockFile, new: &McpLockFile) -> Vec<LockDiffRow> {
+fn diff_lock_files(old: &McpLockFile, new: &McpLockFile) -> Vec<LockDiffRow> {
     let [old, new] = [old, new].map(|lock| {
         let tools = lock.servers.iter().flat_map(|(server, tools)| {
             tools

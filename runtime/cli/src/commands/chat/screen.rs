@@ -4,7 +4,7 @@ use std::io::IsTerminal as _;
 
 use anthill_contracts::ports::conversations::TextChange;
 
-use crate::console::{CommandFailure, raw};
+use crate::console::{CommandFailure, write_raw};
 use crate::{display, notices};
 
 /// The content of the line that has the cursor.
@@ -28,25 +28,25 @@ impl ChatScreen {
     pub(super) fn prompt(&mut self) -> Result<(), CommandFailure> {
         if self.line != CursorLine::Prompt {
             self.end_line()?;
-            raw(b"> ")?;
+            write_raw(b"> ")?;
             self.line = CursorLine::Prompt;
         }
         Ok(())
     }
 
     /// Records that the terminal has echoed Enter.
-    pub(super) const fn echoed_enter(&mut self) {
+    pub(super) const fn record_enter_echo(&mut self) {
         self.line = CursorLine::Empty;
     }
 
     /// Records that the terminal has echoed `^C`.
-    pub(super) const fn echoed_interrupt(&mut self) {
+    pub(super) const fn record_interrupt_echo(&mut self) {
         self.line = CursorLine::Text;
     }
 
     pub(super) fn end_line(&mut self) -> Result<(), CommandFailure> {
         if std::mem::take(&mut self.line) != CursorLine::Empty && std::io::stdout().is_terminal() {
-            raw(b"\n")?;
+            write_raw(b"\n")?;
         }
         Ok(())
     }
@@ -94,6 +94,6 @@ impl ChatScreen {
             self.end_line()?;
         }
         self.line = CursorLine::Text;
-        raw(display::sanitize_text(&added.replace("\r\n", "\n")).as_bytes())
+        write_raw(display::sanitize_text(&added.replace("\r\n", "\n")).as_bytes())
     }
 }

@@ -117,7 +117,7 @@ impl DemoModelRequest<'_> {
             .messages
             .iter()
             .rev()
-            .find_map(|message| closing_line(&text_of(message)))
+            .find_map(|message| required_closing_line(&message_text(message)))
         {
             text = format!("{text}\n{line}");
         }
@@ -135,7 +135,7 @@ impl DemoModelRequest<'_> {
 
     /// Returns the subtask in the request, if there is one.
     fn assignment(&self) -> Option<String> {
-        let first = text_of(self.messages.iter().find(|message| message["role"] == "user")?);
+        let first = message_text(self.messages.iter().find(|message| message["role"] == "user")?);
         let (_, task) = first.split_once(SUBTASK_HEADING)?;
         Some(task.split("\n\n").next()?.trim().to_owned())
     }
@@ -154,7 +154,9 @@ impl DemoModelRequest<'_> {
                     .iter()
                     .find(|message| message["tool_call_id"] == call["id"])
             });
-        results.map(|message| strip_tags(&text_of(message))).collect()
+        results
+            .map(|message| strip_tags(&message_text(message)))
+            .collect()
     }
 }
 
@@ -162,7 +164,7 @@ fn wants_refund(ticket: &str) -> bool {
     ticket.to_lowercase().contains("refund")
 }
 
-fn text_of(message: &Value) -> String {
+fn message_text(message: &Value) -> String {
     match &message["content"] {
         Value::Array(parts) => parts
             .iter()
@@ -181,7 +183,7 @@ fn strip_tags(result: &str) -> String {
     lines.collect::<Vec<_>>().join("\n").trim().to_owned()
 }
 
-fn closing_line(text: &str) -> Option<String> {
+fn required_closing_line(text: &str) -> Option<String> {
     let (_, rest) = text.split_once(CLOSING_RULE)?;
     Some(rest.split('"').nth(1)?.trim_end_matches('\\').to_owned())
 }

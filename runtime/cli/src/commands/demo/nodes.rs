@@ -40,18 +40,18 @@ impl DemoNode {
 
     /// Starts two nodes as a fleet, using the documented commands.
     pub(super) async fn start_fleet([one, two]: &mut [Self; 2]) -> Result<(), UserError> {
-        let address = one.configure()?.to_string();
+        let address = one.write_config()?.to_string();
         one.run(&["node", "ca", "init", "--name", one.name]).await?;
         one.start().await?;
         let token = one.run(&["node", "join-token"]).await?;
-        two.configure()?;
+        two.write_config()?;
         two.run(&["node", "join", &address, token.trim(), "--name", two.name])
             .await?;
         two.start().await
     }
 
     /// Writes the node's configuration, and returns its fleet address.
-    fn configure(&self) -> Result<SocketAddr, UserError> {
+    fn write_config(&self) -> Result<SocketAddr, UserError> {
         let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|listener| listener.local_addr());
         let fleet = free.map_err(|error| demo_error("find a free port", &error))?;
         let name = self.name;

@@ -78,7 +78,7 @@ impl<'a> DemoScenario<'a> {
         let job_id = self.run_job(nodes, 1, second).await?;
         let used = node_client(&nodes[1])?.jobs.lessons(job_id).await?.used;
         let received = used.iter().filter(|lesson| lesson.node.is_some()).count();
-        let received = display::counted(received as u64, "lesson");
+        let received = display::count_with_noun(received as u64, "lesson");
         self.screen.print_paragraph(
             "node two",
             &format!("Its agents were shown {received} from node one."),
@@ -128,7 +128,10 @@ impl<'a> DemoScenario<'a> {
             {
                 self.screen.print_paragraph(
                     "approval",
-                    &format!("{} cannot be undone, so it waits for a person.", describe(call)),
+                    &format!(
+                        "{} cannot be undone, so it waits for a person.",
+                        describe_call(call)
+                    ),
                 )?;
             }
             if job.node == 0 && !self.milestones.contains("kill") {
@@ -140,7 +143,7 @@ impl<'a> DemoScenario<'a> {
                 )
                 .await?;
             } else if let Some(call) = waiting.filter(|_| row.status == JobStatus::Paused) {
-                self.approve(&api, &call).await?;
+                self.answer_approval(&api, &call).await?;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -159,7 +162,7 @@ impl<'a> DemoScenario<'a> {
         if rows.iter().any(|row| row.restarts > 0 && row.can_crash())
             && self.milestones.insert("snapshot".to_owned())
         {
-            return self.screen.snapshot(trees);
+            return self.screen.print_snapshot(trees);
         }
         let is_clerk =
             |row: &&ActorRow| row.can_crash() && row.assignment.is_some() && row.strategy.is_none();
@@ -198,7 +201,7 @@ impl<'a> DemoScenario<'a> {
             tokio::time::sleep(DOWNTIME).await;
             nodes[0].start().await?;
             let spent = node_client(&nodes[0])?.jobs.show(job_id).await?.row.spent;
-            let steps = display::counted(spent.steps, "step");
+            let steps = display::count_with_noun(spent.steps, "step");
             self.screen.print_paragraph(
                 "resume",
                 &format!("Node one continues from the {steps} in its journal."),
@@ -209,11 +212,11 @@ impl<'a> DemoScenario<'a> {
 
     /// Approves a call if it is a refund, which only reaches the demo's shop. Any other call must come from
     /// the user's changes to the project, and is denied.
-    async fn approve(&mut self, api: &CallerServices, call: &CallView) -> Result<(), CommandFailure> {
+    async fn answer_approval(&mut self, api: &CallerServices, call: &CallView) -> Result<(), CommandFailure> {
         let Some(approval) = &call.row.approval else {
             return Ok(());
         };
-        let name = describe(call);
+        let name = describe_call(call);
         let mut answer = Some(false);
         if call.row.tool == "refund" {
             // Prompt only for the first refund, so that more tickets do not prolong the demo.
@@ -271,7 +274,7 @@ impl<'a> DemoScenario<'a> {
     /// Waits until the second node has received the first node's lessons.
     async fn wait_for_gossip(&mut self, nodes: &[DemoNode; 2], job_id: JobId) -> Result<(), CommandFailure> {
         let learned = node_client(&nodes[0])?.jobs.lessons(job_id).await?.learned;
-        let lessons = display::counted(learned.len() as u64, "lesson");
+        let lessons = display::count_with_noun(learned.len() as u64, "lesson");
         self.screen
             .print_paragraph("lesson", &format!("Node one is done, and has learned {lessons}."))?;
         if learned.is_empty() {
@@ -323,7 +326,7 @@ fn node_client(node: &DemoNode) -> Result<CallerServices, UserError> {
         .ok_or_else(|| demo_error("reach a node", &node.name))
 }
 
-fn describe(call: &CallView) -> String {
+fn describe_call(call: &CallView) -> String {
     let arguments = call.arguments.as_object().into_iter().flatten();
     let arguments: Vec<String> = arguments.map(|(name, value)| format!("{name}={value}")).collect();
     format!("{}({})", call.row.tool, arguments.join(", "))

@@ -68,20 +68,20 @@ impl<'a> DemoScreen<'a> {
     pub(super) fn draw(&self, nodes: &[NodeTree]) {
         if let Some(live) = &self.live {
             let (width, height) = terminal_size().unwrap_or((WIDTH, usize::MAX));
-            let mut lines = actor_tree::lines(nodes, false, width.saturating_sub(1));
+            let mut lines = actor_tree::render_lines(nodes, false, width.saturating_sub(1));
             lines.truncate(height.saturating_sub(3));
             live.set_message(format!(" \n{}", lines.join("\n")));
         }
     }
 
     /// Prints the tree once, unless it is drawn live.
-    pub(super) fn snapshot(&mut self, nodes: &[NodeTree]) -> Result<(), CommandFailure> {
+    pub(super) fn print_snapshot(&mut self, nodes: &[NodeTree]) -> Result<(), CommandFailure> {
         if self.live.is_some() {
             return Ok(());
         }
         let lines = [
             vec![String::new()],
-            actor_tree::lines(nodes, false, WIDTH),
+            actor_tree::render_lines(nodes, false, WIDTH),
             vec![String::new()],
         ];
         self.print(&lines.concat())

@@ -95,8 +95,8 @@ fn health_checks(health: &DaemonHealth, call: &CliInvocation) -> Vec<DoctorCheck
         warnings,
         identity_providers,
     } = health;
-    let up = display::time(*up_ms);
-    let jobs = display::counted(*jobs, "job");
+    let up = display::duration(*up_ms);
+    let jobs = display::count_with_noun(*jobs, "job");
     let about = format!("version {version}, up for {up}, running {jobs}");
     let verdict = if hindrances.is_empty() {
         DoctorCheck::new("health", DoctorVerdict::Good, "all components are healthy")
@@ -145,7 +145,7 @@ fn row_checks<T>(
 }
 
 fn hold_check(hold: &Hold, call: &CliInvocation) -> DoctorCheck {
-    let since = display::moment(hold.since);
+    let since = display::timestamp(hold.since);
     let detail = format!("{} by {} since {since}", hold.scope, hold.by);
     let detail = with_reason(detail, &hold.because);
     let next = format!("resume {}{}", hold.scope, tenant_option(hold.tenant.as_ref()));
@@ -166,7 +166,7 @@ fn hold_check(hold: &Hold, call: &CliInvocation) -> DoctorCheck {
 
 fn degradation_check(row: &Degradation, call: &CliInvocation) -> DoctorCheck {
     let level = describe_level(row.level);
-    let since = display::moment(row.since);
+    let since = display::timestamp(row.since);
     let detail = format!("{} at level {level}, by {} since {since}", row.scope, row.by);
     let detail = with_reason(detail, &row.because);
     let next = format!("degrade 0 {}{}", row.scope, tenant_option(row.tenant.as_ref()));
@@ -245,7 +245,10 @@ fn fleet_checks(nodes: &Result<Vec<FleetNode>, UserError>, now: Timestamp) -> Ve
         return vec![DoctorCheck::new("fleet", DoctorVerdict::Warning, detail)];
     }
     let members = nodes.iter().filter(|node| node.state != LinkState::Revoked);
-    let detail = format!("{}, all up", display::counted(members.count() as u64, "node"));
+    let detail = format!(
+        "{}, all up",
+        display::count_with_noun(members.count() as u64, "node")
+    );
     vec![DoctorCheck::new("fleet", DoctorVerdict::Good, detail)]
 }
 
@@ -259,7 +262,7 @@ fn node_check(node: &FleetNode, now: Timestamp) -> Option<DoctorCheck> {
         LinkState::Down => {
             let since = node
                 .since
-                .map(|since| format!(" since {}", display::moment(since)));
+                .map(|since| format!(" since {}", display::timestamp(since)));
             let away = with_reason(format!("unreachable{}", since.unwrap_or_default()), why);
             Some(format!("{away}; check that `anthill serve` is running there"))
         }
@@ -273,13 +276,13 @@ fn node_check(node: &FleetNode, now: Timestamp) -> Option<DoctorCheck> {
             .map(|_| display::sanitize_line(why).into_owned()),
     };
     let lag = node.lag.filter(|lag| *lag >= LAG_WARNING_FACTS).map(|lag| {
-        let facts = display::counted(lag, "fact");
+        let facts = display::count_with_noun(lag, "fact");
         format!("{facts} from this node not received yet; replication catches up automatically")
     });
     let ends = node.certificate_ends;
     let certificate = (ends.0 < now.0.saturating_add(CERTIFICATE_WARNING_MS)).then(|| {
         let word = if ends <= now { "expired" } else { "expires" };
-        let when = display::moment(ends);
+        let when = display::timestamp(ends);
         format!("its certificate {word} at {when}; it can rejoin with a new token")
     });
     let told: Vec<String> = link.into_iter().chain(lag).chain(certificate).collect();

@@ -38,7 +38,7 @@ pub(super) fn probe(config: &Config, model: &ModelName) -> Result<Vec<DoctorChec
     blocking::block_on(async {
         let mut replies = Vec::new();
         let mut checks = match send_test_requests(&*provider, model, &mut replies).await {
-            Ok(()) => findings(model, &replies),
+            Ok(()) => feature_checks(model, &replies),
             Err(error) => vec![DoctorCheck::failed("model", error.into())],
         };
         if !replies.is_empty() && provider.context_tokens(model).is_none() {
@@ -47,7 +47,7 @@ pub(super) fn probe(config: &Config, model: &ModelName) -> Result<Vec<DoctorChec
             );
             checks.push(DoctorCheck::new("window", DoctorVerdict::Warning, advice));
         }
-        checks.extend(cost(&replies));
+        checks.extend(cost_check(&replies));
         Ok(checks)
     })
 }
@@ -101,7 +101,7 @@ fn test_tool() -> ToolSpec {
     }
 }
 
-fn findings(model: &ModelName, replies: &[ModelReply]) -> Vec<DoctorCheck> {
+fn feature_checks(model: &ModelName, replies: &[ModelReply]) -> Vec<DoctorCheck> {
     let Some((first, last)) = replies.first().zip(replies.last()) else {
         return Vec::new();
     };
@@ -115,7 +115,7 @@ fn findings(model: &ModelName, replies: &[ModelReply]) -> Vec<DoctorCheck> {
         _ if last.tool_calls.iter().any(|call| call.tool == TOOL) => {
             DoctorCheck::new("tools", DoctorVerdict::Good, "it called the tool")
         }
-        _ if replies.iter().any(|reply| text_calls::find(&reply.text, &[test_tool()]).is_some()) => DoctorCheck::new(
+        _ if replies.iter().any(|reply| text_calls::find_called_tool(&reply.text, &[test_tool()]).is_some()) => DoctorCheck::new(
             "tools",
             DoctorVerdict::Warning,
             "its tool call came back as text, so the server does not parse this model's calls and roles with tools will fail; \
@@ -167,7 +167,7 @@ fn findings(model: &ModelName, replies: &[ModelReply]) -> Vec<DoctorCheck> {
     checks
 }
 
-fn cost(replies: &[ModelReply]) -> Option<DoctorCheck> {
+fn cost_check(replies: &[ModelReply]) -> Option<DoctorCheck> {
     let spent = display::cost(&replies.iter().map(|reply| reply.cost).reduce(Amount::plus)?);
     let (verdict, remark) = if replies.iter().all(|reply| reply.counted.is_whole()) {
         (DoctorVerdict::Good, "")

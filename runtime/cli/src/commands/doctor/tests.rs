@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn sandbox_check_names_missing_isolation() {
     let check = |holds: SandboxEnforcement, verdict: DoctorVerdict, detail: &str| {
-        let told = sandbox(holds);
+        let told = sandbox_check(holds);
         assert_eq!((told.verdict, told.detail.as_str()), (verdict, detail));
     };
     check(
@@ -31,7 +31,7 @@ fn sandbox_check_names_missing_isolation() {
 
 #[test]
 fn a_price_table_older_than_ninety_days_is_a_warning() {
-    let after = |days: u64| price_table("1970-01-01", Timestamp(days * 86_400_000));
+    let after = |days: u64| price_table_check("1970-01-01", Timestamp(days * 86_400_000));
     assert_eq!(after(90).verdict, DoctorVerdict::Good);
     assert_eq!(after(91).verdict, DoctorVerdict::Warning);
     assert!(after(91).detail.contains("anthill prices import"));

@@ -6,7 +6,7 @@ use anthill_contracts::id::{ModelName, ScopePath, SignalId, TenantId};
 use anthill_contracts::job::spec::Quality;
 use anthill_contracts::knowledge::external::ReceiptToken;
 use anthill_contracts::knowledge::signal::{Polarity, SignalState, Visibility};
-use anthill_contracts::text_file::without_mark;
+use anthill_contracts::text_file::strip_bom;
 use clap::{Args, Subcommand, ValueEnum};
 
 use crate::commands::key::EvidenceFlag;
@@ -259,7 +259,7 @@ impl LessonArguments {
             None => (Polarity::Avoid, self.avoid.unwrap_or_default()),
         };
         // With `$(cat FILE)`, the text may start with the file's byte order mark.
-        (polarity, without_mark(&text).to_owned())
+        (polarity, strip_bom(&text).to_owned())
     }
 }
 

@@ -21,8 +21,8 @@ pub(super) fn show(benefit: &Benefit, console: &mut Console) -> Result<(), Comma
         .kinds
         .iter()
         .take(KINDS_MAX)
-        .map(|kind| row(kind.kind.to_string(), &kind.total));
-    let total = row("all kinds".to_owned(), &benefit.total);
+        .map(|kind| comparison_row(kind.kind.to_string(), &kind.total));
+    let total = comparison_row("all kinds".to_owned(), &benefit.total);
     console.line("")?;
     console.line(table("LAST 30 DAYS", [total].into_iter().chain(kinds)))?;
     if benefit.kinds.len() > KINDS_MAX {
@@ -76,7 +76,10 @@ pub(super) fn show_kind(
     if console.is_json() {
         console.document(&serde_json::json!(found))?;
     } else {
-        console.line(table("LAST 30 DAYS", [row(kind.to_string(), &found.total)]))?;
+        console.line(table(
+            "LAST 30 DAYS",
+            [comparison_row(kind.to_string(), &found.total)],
+        ))?;
         show_periods(&found.periods, console)?;
     }
     Ok(0)
@@ -89,7 +92,7 @@ fn show_periods(periods: &[PeriodBenefit], console: &mut Console) -> Result<(), 
             "FROM",
             periods
                 .iter()
-                .map(|period| row(period.from.to_minute(), &period.total)),
+                .map(|period| comparison_row(period.from.to_minute(), &period.total)),
         ))?;
     }
     Ok(())
@@ -107,9 +110,13 @@ fn table(subject: &str, rows: impl IntoIterator<Item = [String; 5]>) -> String {
     tables::render(&table)
 }
 
-fn row(subject: String, comparison: &GroupComparison) -> [String; 5] {
+fn comparison_row(subject: String, comparison: &GroupComparison) -> [String; 5] {
     let group = |group: GroupScore| match group.score {
-        Some(score) => format!("{:.0}% in {}", score * 100.0, display::counted(group.runs, "run")),
+        Some(score) => format!(
+            "{:.0}% in {}",
+            score * 100.0,
+            display::count_with_noun(group.runs, "run")
+        ),
         None => "no runs".to_owned(),
     };
     let gain = match comparison.gain {

@@ -121,7 +121,7 @@ pub(super) async fn propose(
 
 /// Prints the percentage of external agents' recalls for which an outcome was reported, separately for the
 /// treated and the control group. A group without recalls is omitted.
-pub(super) fn show_reporting(
+pub(super) fn show_reporting_rates(
     reporting: &ExternalRecallStats,
     console: &mut Console,
 ) -> Result<(), CommandFailure> {
@@ -135,7 +135,7 @@ pub(super) fn show_reporting(
             0 => String::new(),
             priced => format!(", mean cost ${:.4}", arm.cost / priced as f64),
         };
-        let receipts = display::counted(arm.issued, "receipt");
+        let receipts = display::count_with_noun(arm.issued, "receipt");
         console.line(format!("{label}  {percent:.0}% of {receipts}{cost}"))?;
     }
     Ok(())

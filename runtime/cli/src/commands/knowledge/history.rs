@@ -22,7 +22,7 @@ pub(super) struct OriginNames {
 
 impl OriginNames {
     /// Formats the author of a fact.
-    fn author(&self, origin: FactOrigin) -> String {
+    fn format_author(&self, origin: FactOrigin) -> String {
         if origin == FactOrigin::BUILTIN {
             return "built-in".to_owned();
         }
@@ -73,7 +73,7 @@ fn describe_breaker(guard: &GuardEnforcement) -> String {
     };
     format!(
         "{breaker}: {rule}; blocked since {}, {probes_ok} of {PROBES_TO_LIFT} consecutive probes succeeded, {probes_failed} failed",
-        display::moment(*since),
+        display::timestamp(*since),
     )
 }
 
@@ -104,13 +104,13 @@ fn print_origin(
 ) -> Result<(), CommandFailure> {
     let SignalHistory { row, author, .. } = history;
     let born = match history.born_in {
-        Some(job_id) => format!("in {job_id}, {}", display::moment(history.created)),
+        Some(job_id) => format!("in {job_id}, {}", display::timestamp(history.created)),
         None => "as a built-in or by a user".to_owned(),
     };
     console.line(format!("  created   {born}, source: {}", row.source))?;
     console.line(format!(
         "  author    {}; shared: {}",
-        names.author(*author),
+        names.format_author(*author),
         visibility_label(row.share)
     ))?;
     if let Some(nodes) = exposed_nodes(&history.exposures, &names.nodes) {
@@ -154,7 +154,7 @@ pub(super) fn show(
             one.runs
         ))?;
     }
-    console.line(format!("  gain      {}", with_interval(&row.gain)))?;
+    console.line(format!("  gain      {}", format_gain_interval(&row.gain)))?;
     if let Some(tokens) = &life.tokens {
         let ExpectedTokenUsage { input, output, runs } = tokens;
         console.line(format!(
@@ -167,7 +167,7 @@ pub(super) fn show(
                 .body
                 .as_ref()
                 .map(|body| signal_content(row.polarity, body));
-            let body = display::shortened(&body.unwrap_or_default(), 80);
+            let body = display::shorten(&body.unwrap_or_default(), 80);
             console.line(format!("  {word:9} {} {body}", relative.signal))?;
         }
     }
@@ -190,15 +190,15 @@ pub(super) fn show(
         "HARM",
     ]);
     for exposure in &life.exposures {
-        table.add_row(cells(exposure));
+        table.add_row(exposure_cells(exposure));
     }
     console.line(tables::render(&table))?;
     Ok(0)
 }
 
-fn cells(row: &ExposureRow) -> [String; 9] {
+fn exposure_cells(row: &ExposureRow) -> [String; 9] {
     let against = |interval: &Option<Interval>, runs: f64| match interval {
-        Some(interval) => format!("{} of {runs:.1} runs", with_interval(interval)),
+        Some(interval) => format!("{} of {runs:.1} runs", format_gain_interval(interval)),
         None => "no runs".to_owned(),
     };
     [
@@ -206,7 +206,7 @@ fn cells(row: &ExposureRow) -> [String; 9] {
         display::count(row.exposures),
         format!("{:.1}", row.runs),
         format!("{:.3}", row.outcome),
-        with_interval(&row.gain),
+        format_gain_interval(&row.gain),
         against(&row.against_withheld, row.withheld),
         against(&row.against_control, row.control),
         row.origins.len().to_string(),
@@ -214,7 +214,7 @@ fn cells(row: &ExposureRow) -> [String; 9] {
     ]
 }
 
-fn with_interval(interval: &Interval) -> String {
+fn format_gain_interval(interval: &Interval) -> String {
     format!(
         "{} ({} to {})",
         format_gain(interval.mean),

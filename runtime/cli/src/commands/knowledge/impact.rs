@@ -15,7 +15,7 @@ pub(super) fn show(impact: &RevocationImpact, console: &mut Console) -> Result<u
     }
     console.line(format!(
         "{} revoked: {} directly, {} derived",
-        display::counted(impact.revoked.len() as u64, "signal"),
+        display::count_with_noun(impact.revoked.len() as u64, "signal"),
         impact.named.len(),
         impact.revoked.len().saturating_sub(impact.named.len())
     ))?;
@@ -45,15 +45,15 @@ pub(super) fn show(impact: &RevocationImpact, console: &mut Console) -> Result<u
         .collect();
     print_list("tool calls of these tasks", &calls, console)?;
     if impact.recalls > 0 {
-        let recalls = display::counted(impact.recalls, "recall");
+        let recalls = display::count_with_noun(impact.recalls, "recall");
         console.line(format!("shown in {recalls} of external agents"))?;
     }
     if let Some(elsewhere) = &impact.elsewhere {
         console.line(format!(
             "on {}: {} of {} affected",
-            display::counted(elsewhere.nodes, "other node"),
-            display::counted(elsewhere.runs, "run"),
-            display::counted(elsewhere.jobs, "job"),
+            display::count_with_noun(elsewhere.nodes, "other node"),
+            display::count_with_noun(elsewhere.runs, "run"),
+            display::count_with_noun(elsewhere.jobs, "job"),
         ))?;
         if !elsewhere.unanswered.is_empty() {
             let waiting = elsewhere.unanswered.iter();

@@ -66,7 +66,7 @@ pub(super) async fn export(
     } else {
         console.line(format!(
             "{} in {}",
-            display::counted(lines.len() as u64, "lesson"),
+            display::count_with_noun(lines.len() as u64, "lesson"),
             file.display()
         ))?;
     }
@@ -91,13 +91,13 @@ async fn lesson_lines(knowledge: &dyn KnowledgeReads, scope: &ScopePath) -> Resu
             && !covered.contains(&row.signal)
         {
             covered.extend(knowledge.signal(row.signal).await?.life.aliases);
-            lines.push(line(row, text, scope));
+            lines.push(format_lesson(row, text, scope));
         }
     }
     Ok(lines)
 }
 
-fn line(row: &SignalRow, text: &str, scope: &ScopePath) -> String {
+fn format_lesson(row: &SignalRow, text: &str, scope: &ScopePath) -> String {
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     let narrower = (row.scope != *scope).then(|| format!(", for `{}`", row.scope));
     let evidence = if row.pinned {

@@ -11,8 +11,8 @@ use anthill_contracts::knowledge::signal::{
     EDIT_SOURCE, IMPORT_SOURCE, Polarity, Proposal, SignalBody, SignalState, Trigger, Visibility,
 };
 use anthill_contracts::ports::services::KnowledgeReads;
-use anthill_signals::choice::sanitize::answer_of;
-use anthill_signals::facts::codec::{SNAPSHOT_MAGIC, read_snapshot};
+use anthill_signals::choice::sanitize::parse_right_answer;
+use anthill_signals::facts::codec::{SNAPSHOT_MAGIC, decode_snapshot};
 use anthill_signals::facts::fact::Fact;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -49,7 +49,7 @@ struct LessonFileEntry {
 }
 
 /// Whether a file has the extension `.toml` and does not contain a binary export.
-pub(super) fn is_text(file: &Path) -> bool {
+pub(super) fn is_text_export(file: &Path) -> bool {
     file.extension()
         .is_some_and(|extension| extension.eq_ignore_ascii_case("toml"))
         && !read_file::bytes(file, SNAPSHOT_LIMITS).is_ok_and(|bytes| bytes.starts_with(SNAPSHOT_MAGIC))
@@ -67,15 +67,15 @@ pub(super) async fn export(
     let mut in_use = existing_lessons(&*knowledge).await?;
     in_use.retain(|_, known| known.is_in_use);
     let answers = in_use
-        .extract_if(.., |_, known| answer_of(&known.text).is_some())
+        .extract_if(.., |_, known| parse_right_answer(&known.text).is_some())
         .count();
     if answers > 0 {
-        let answers = display::counted(answers as u64, "right answer");
+        let answers = display::count_with_noun(answers as u64, "right answer");
         crate::notices::notice(&format!(
             "left out {answers}: only a binary export has their tasks"
         ));
     }
-    let facts = read_snapshot(&knowledge.export(Vec::new()).await?)
+    let facts = decode_snapshot(&knowledge.export(Vec::new()).await?)
         .map_err(|error| UserError::new(&codes::ANSWER_UNKNOWN, error))?;
     let mut entries = BTreeMap::new();
     for fact in facts {
@@ -103,7 +103,7 @@ pub(super) async fn export(
     } else {
         console.line(format!(
             "{} in {}",
-            display::counted(count, "lesson"),
+            display::count_with_noun(count, "lesson"),
             file.display()
         ))?;
     }

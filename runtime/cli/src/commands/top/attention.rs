@@ -13,7 +13,7 @@ use anthill_contracts::ports::services::JobView;
 use anthill_contracts::ports::store::JobRow;
 use serde::Serialize;
 
-use super::poll::{CALLS_LISTED, PollResponse};
+use super::poll::{CALLS_LISTED_MAX, PollResponse};
 use crate::commands::doctor::{DoctorCheck, DoctorVerdict};
 use crate::invocation::CliInvocation;
 use crate::view::summary::resume_command;
@@ -21,7 +21,7 @@ use crate::view::{self, escape};
 use crate::{display, ledger};
 
 /// The maximum length of the preview of a call's arguments.
-const ARGUMENTS_CHARS: usize = 60;
+const ARGUMENTS_CHARS_MAX: usize = 60;
 
 /// An item that needs a person's attention.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -46,9 +46,9 @@ impl AttentionItem {
     /// Returns an item for each call in `state`. If there may be more calls, a last item names the command that lists
     /// them.
     fn from_calls(calls: &[CallView], state: CallState, list: &str, call: &CliInvocation) -> Vec<Self> {
-        let words = view::call::state(state);
+        let words = view::call::state_label(state);
         let need = |view: &CallView| {
-            let arguments = escape::preview(&view.arguments, ARGUMENTS_CHARS);
+            let arguments = escape::preview(&view.arguments, ARGUMENTS_CHARS_MAX);
             let show = view::call::show_command(&view.row, call);
             Self {
                 about: view.row.tool.clone(),
@@ -61,11 +61,11 @@ impl AttentionItem {
             .filter(|view| view.row.state == state)
             .map(need)
             .collect();
-        if needs.len() >= CALLS_LISTED {
+        if needs.len() >= CALLS_LISTED_MAX {
             needs.push(Self {
                 about: format!("calls {words}"),
                 text: format!(
-                    "only the first {CALLS_LISTED} are shown; next: `{}`",
+                    "only the first {CALLS_LISTED_MAX} are shown; next: `{}`",
                     call.command(list)
                 ),
                 job_id: None,
@@ -95,7 +95,7 @@ impl AttentionItem {
                 format!(
                     "{} and {}",
                     qualified_name(row),
-                    display::counted(more, "more job")
+                    display::count_with_noun(more, "more job")
                 ),
                 format!("{what}; next: `{list}`, and {rest}"),
             )
@@ -139,7 +139,7 @@ pub(super) fn attention_items(answers: &PollResponse, call: &CliInvocation) -> V
     ];
     let calls = lists.map(|(state, list)| AttentionItem::from_calls(&answers.calls, state, list, call));
     // A job that waits only for its calls is already covered by their items.
-    let is_listed = |job: &JobView| ledger::is_parked(job.row.reason) && !answers.calls.is_empty();
+    let is_listed = |job: &JobView| ledger::waits_for_person(job.row.reason) && !answers.calls.is_empty();
     let waiting = answers
         .paused
         .iter()
@@ -178,7 +178,7 @@ fn group_by_cause<'a>(jobs: impl Iterator<Item = &'a JobView>) -> Vec<(&'a JobVi
     let mut joined = Vec::<(&JobView, u64)>::new();
     let mut places = BTreeMap::new();
     for job in jobs {
-        let place = shared_cause(&job.row).map(|cause| *places.entry(cause).or_insert(joined.len()));
+        let place = cause_key(&job.row).map(|cause| *places.entry(cause).or_insert(joined.len()));
         match place.and_then(|place| joined.get_mut(place)) {
             Some((_, more)) => *more += 1,
             None => joined.push((job, 0)),
@@ -189,7 +189,7 @@ fn group_by_cause<'a>(jobs: impl Iterator<Item = &'a JobView>) -> Vec<(&'a JobVi
 
 /// Returns a key for grouping jobs by cause: the error code and the first name in the error's detail, such as
 /// a provider or a tenant.
-fn shared_cause(row: &JobRow) -> Option<(&'static str, &str)> {
+fn cause_key(row: &JobRow) -> Option<(&'static str, &str)> {
     let is_common = matches!(row.reason, Some(ReasonCode::ModelError | ReasonCode::Held));
     let code = row.code().filter(|_| is_common)?;
     let detail = row.detail.as_deref().unwrap_or_default();
@@ -210,10 +210,10 @@ pub(super) fn qualified_name(row: &JobRow) -> String {
 pub(super) fn format_reason(reason: &Reason, call: &CliInvocation) -> String {
     let since = reason
         .since
-        .map(|since| format!(", since {}", display::moment(since)));
+        .map(|since| format!(", since {}", display::timestamp(since)));
     let until = reason
         .until
-        .map(|until| format!(", until {}", display::moment(until)));
+        .map(|until| format!(", until {}", display::timestamp(until)));
     let remedy = reason.remedy.as_ref().map(|remedy| format!("; {remedy}"));
     let more = [since, until, remedy].into_iter().flatten().collect::<String>();
     call.text(&format!("{}{more}", reason.text))

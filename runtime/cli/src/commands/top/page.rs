@@ -17,7 +17,7 @@ use ratatui::text::{Line, Span, Text};
 use super::attention::{AttentionItem, format_reason, qualified_name};
 use super::poll::{JobDetails, JobPage};
 use super::state::{DaemonSnapshot, InputMode, TopState, TopView};
-use super::table::{self, Cells, Column, RenderSize, truncate};
+use super::table::{self, Column, RenderSize, StyledRow, truncate};
 use crate::commands::{job, node, tenant};
 use crate::invocation::CliInvocation;
 use crate::{display, view};
@@ -137,7 +137,7 @@ pub(super) fn render_plain(snapshot: &DaemonSnapshot, page: &JobPage) -> Vec<Str
     ] {
         let Some(rows) = rows else { continue };
         lines.push(Line::default());
-        lines.extend(table::lines(columns, rows, None, room));
+        lines.extend(table::render_table(columns, rows, None, room));
     }
     lines
         .into_iter()
@@ -151,7 +151,7 @@ fn header(state: &TopState, width: usize) -> Vec<Line<'static>> {
     let text = text.unwrap_or_else(|| "anthill: connecting to the daemon".to_owned());
     let mut lines = vec![Line::from(truncate(&text, width)), tab_bar(state)];
     if let Some(away) = &state.outage {
-        let since = display::moment(away.since).split_off(11);
+        let since = display::timestamp(away.since).split_off(11);
         let text = format!(
             "! NO RESPONSE since {since}, retrying every second: {}",
             away.last_error
@@ -171,10 +171,10 @@ fn title(snapshot: &DaemonSnapshot) -> String {
     let jobs = (*jobs).max(tenants.iter().map(|row| row.jobs).sum());
     format!(
         "anthill {version}  up {}  {} running  {} today  {} UTC",
-        display::time(*up_ms),
-        display::counted(jobs, "job"),
+        display::duration(*up_ms),
+        display::count_with_noun(jobs, "job"),
         format_cost(today),
-        display::moment(snapshot.polled_at).split_off(11),
+        display::timestamp(snapshot.polled_at).split_off(11),
     )
 }
 
@@ -238,7 +238,7 @@ fn body(state: &TopState, size: RenderSize) -> Vec<Line<'static>> {
     let listed = match state.view {
         TopView::Attention => return attention_list(&told.attention, state.selected_row(), size),
         TopView::Jobs => match &state.jobs {
-            Some(page) => Ok(table::lines(
+            Some(page) => Ok(table::render_table(
                 &job_columns(page),
                 job_cells(page, told.polled_at),
                 cursor,
@@ -248,11 +248,11 @@ fn body(state: &TopState, size: RenderSize) -> Vec<Line<'static>> {
         },
         TopView::Tenants => {
             let rows = told.report.tenants.as_ref();
-            rows.map(|rows| table::lines(&TENANT_COLUMNS, tenant_cells(rows), cursor, size))
+            rows.map(|rows| table::render_table(&TENANT_COLUMNS, tenant_cells(rows), cursor, size))
         }
         TopView::Nodes => {
             let rows = told.report.nodes.as_ref();
-            rows.map(|rows| table::lines(&NODE_COLUMNS, node_cells(rows), cursor, size))
+            rows.map(|rows| table::render_table(&NODE_COLUMNS, node_cells(rows), cursor, size))
         }
     };
     listed.unwrap_or_else(|problem| {
@@ -304,7 +304,7 @@ fn job_details(
         qualified_name(row),
         job::job_status_label(&job.view),
         display::count(row.tasks_succeeded),
-        display::counted(row.tasks, "task"),
+        display::count_with_noun(row.tasks, "task"),
         format_cost(row.spent.usd_micro),
         display::count(row.spent.tokens_in + row.spent.tokens_out),
     );
@@ -318,7 +318,7 @@ fn job_details(
     // Leave space for the tasks.
     lines.extend(reasons.map(Line::from).take(size.height / 2));
     let height = size.height.saturating_sub(lines.len());
-    lines.extend(table::lines(
+    lines.extend(table::render_table(
         &TASK_COLUMNS,
         task_cells(job),
         mark,
@@ -352,7 +352,7 @@ fn footer(state: &TopState) -> Line<'static> {
     Line::styled(text, Modifier::DIM)
 }
 
-fn job_cells(page: &JobPage, now: Timestamp) -> Vec<Cells> {
+fn job_cells(page: &JobPage, now: Timestamp) -> Vec<StyledRow> {
     let cells = |view: &JobView| {
         let row = &view.row;
         let texts = vec![
@@ -387,7 +387,7 @@ fn blocked_reason(view: &JobView, whys: &[JobExplanation]) -> String {
         .unwrap_or_default()
 }
 
-fn task_cells(job: &JobDetails) -> Vec<Cells> {
+fn task_cells(job: &JobDetails) -> Vec<StyledRow> {
     let cells = |(name, task): (String, &TaskRow)| {
         let time = task.started_at.zip(task.ended_at);
         let default = job.model.as_ref().filter(|_| task.spent.tokens_in > 0);
@@ -398,7 +398,10 @@ fn task_cells(job: &JobDetails) -> Vec<Cells> {
             .get(&task.task_id)
             .filter(|_| !task.status.is_terminal());
         let (state, detail) = match parked {
-            Some(call) => ("waiting".to_owned(), Some(view::call::state(*call).to_owned())),
+            Some(call) => (
+                "waiting".to_owned(),
+                Some(view::call::state_label(*call).to_owned()),
+            ),
             None => (job::task_status_label(&job.view, task), task.detail.clone()),
         };
         let texts = vec![
@@ -453,7 +456,7 @@ fn task_tree(tasks: &[TaskRow]) -> Vec<String> {
     tasks.iter().enumerate().map(name).collect()
 }
 
-fn tenant_cells(rows: &[TenantRow]) -> Vec<Cells> {
+fn tenant_cells(rows: &[TenantRow]) -> Vec<StyledRow> {
     let cells = |row: &TenantRow| {
         let texts = vec![
             row.tenant.to_string(),
@@ -470,12 +473,12 @@ fn tenant_cells(rows: &[TenantRow]) -> Vec<Cells> {
     rows.iter().map(cells).collect()
 }
 
-fn node_cells(rows: &[FleetNode]) -> Vec<Cells> {
+fn node_cells(rows: &[FleetNode]) -> Vec<StyledRow> {
     let cells = |row: &FleetNode| {
         let texts = vec![
             row.name.clone(),
             node::link_state_label(row.state).to_owned(),
-            node::round_trip(row),
+            node::format_round_trip(row),
             row.lag.map(display::count).unwrap_or_default(),
             row.address.clone(),
             row.version.clone(),

@@ -37,7 +37,7 @@ const STUCK_CHECKS_MAX: usize = 32;
 const CONCURRENT_WHY_QUERIES: usize = 4;
 
 /// The maximum number of calls listed for each of two states: in doubt, and waiting for approval.
-pub(super) const CALLS_LISTED: usize = 20;
+pub(super) const CALLS_LISTED_MAX: usize = 20;
 
 /// The list on the screen and the position at which its page starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,7 +60,7 @@ pub(super) enum VisibleList {
 
 /// A cache of the reasons why jobs are blocked, each with the time of its query. Clones share the cache.
 #[derive(Debug, Clone, Default)]
-pub(super) struct WhyCache(Arc<Mutex<BTreeMap<JobId, (Timestamp, JobExplanation)>>>);
+pub(super) struct ExplanationCache(Arc<Mutex<BTreeMap<JobId, (Timestamp, JobExplanation)>>>);
 
 /// The parameters of one poll.
 #[derive(Debug, Clone)]
@@ -69,7 +69,7 @@ pub(super) struct PollRequest {
     pub(super) rows_max: usize,
     /// The model of the job whose tasks are requested, if an earlier poll has read it.
     pub(super) model: Option<ModelName>,
-    pub(super) whys: WhyCache,
+    pub(super) whys: ExplanationCache,
 }
 
 /// The results of one poll.
@@ -166,7 +166,7 @@ async fn open_calls(jobs: &dyn JobReads) -> Vec<CallView> {
     for state in [CallState::InDoubt, CallState::Waiting] {
         let filter = CallFilter {
             state: Some(state),
-            rows_max: CALLS_LISTED,
+            rows_max: CALLS_LISTED_MAX,
             ..CallFilter::default()
         };
         calls.extend(jobs.calls(filter).await.unwrap_or_default());
@@ -187,7 +187,7 @@ fn full_page_filter(state: JobStatus) -> JobFilter {
 /// Returns running jobs that may be stuck or have no lead, longest idle first.
 async fn stalled_jobs(
     jobs: &dyn JobReads,
-    whys: &WhyCache,
+    whys: &ExplanationCache,
     now: Timestamp,
 ) -> Result<Vec<(JobView, JobExplanation)>, UserError> {
     let mut found = jobs.list(full_page_filter(JobStatus::Running)).await?;
@@ -203,7 +203,7 @@ async fn stalled_jobs(
     Ok(told.collect())
 }
 
-impl WhyCache {
+impl ExplanationCache {
     /// Returns why these jobs are blocked. Those without a fresh cache entry are queried, a few at a time. A job whose
     /// query fails, for example because it no longer exists, is omitted.
     pub(super) async fn get_or_query<'a>(

@@ -11,7 +11,7 @@ use anthill_contracts::ports::store::JobStatus;
 
 use super::attention::{AttentionItem, attention_items};
 use super::keys::Key;
-use super::poll::{JobDetails, JobPage, ListRows, PollRequest, PollResponse, VisibleList, WhyCache};
+use super::poll::{ExplanationCache, JobDetails, JobPage, ListRows, PollRequest, PollResponse, VisibleList};
 use crate::commands::doctor::daemon::DaemonReport;
 use crate::invocation::CliInvocation;
 
@@ -94,7 +94,7 @@ pub(super) struct TopState {
     selections: [usize; TopView::ALL.len()],
     /// The screen height, in rows.
     height: usize,
-    whys: WhyCache,
+    whys: ExplanationCache,
 }
 
 impl TopState {
@@ -112,7 +112,7 @@ impl TopState {
             page_cursors: Vec::new(),
             selections: [0; TopView::ALL.len()],
             height: 1,
-            whys: WhyCache::default(),
+            whys: ExplanationCache::default(),
         }
     }
 
@@ -197,14 +197,14 @@ impl TopState {
 
     fn handle_browse_key(&mut self, key: Key) {
         match key {
-            Key::Down | Key::Char('j') => self.down(1),
-            Key::Up | Key::Char('k') => self.up(1),
-            Key::PageDown | Key::Char(' ') => self.down(PAGE_STEP),
-            Key::PageUp => self.up(PAGE_STEP),
+            Key::Down | Key::Char('j') => self.move_down(1),
+            Key::Up | Key::Char('k') => self.move_up(1),
+            Key::PageDown | Key::Char(' ') => self.move_down(PAGE_STEP),
+            Key::PageUp => self.move_up(PAGE_STEP),
             Key::Home => self.select_first(),
             Key::Enter => self.open_selected(),
             Key::Escape | Key::Backspace => self.open = None,
-            Key::Tab => self.show(TopView::ALL[(self.view as usize + 1) % TopView::ALL.len()]),
+            Key::Tab => self.switch_view(TopView::ALL[(self.view as usize + 1) % TopView::ALL.len()]),
             Key::Char('f') => {
                 let states = JobStatus::ALL;
                 let known = self
@@ -222,7 +222,7 @@ impl TopState {
                 let number = letter.to_digit(10).and_then(|digit| digit.checked_sub(1));
                 let view = number.and_then(|number| TopView::ALL.get(number as usize));
                 if let Some(view) = view {
-                    self.show(*view);
+                    self.switch_view(*view);
                 }
             }
             Key::Interrupt => {}
@@ -246,14 +246,14 @@ impl TopState {
         self.reset_job_list();
     }
 
-    fn show(&mut self, view: TopView) {
+    fn switch_view(&mut self, view: TopView) {
         self.view = view;
         self.open = None;
     }
 
     /// Switches to the first page of jobs, to be read again with the current filter and search.
     fn reset_job_list(&mut self) {
-        self.show(TopView::Jobs);
+        self.switch_view(TopView::Jobs);
         self.page_cursors.clear();
         self.jobs = None;
         self.select_row(0);
@@ -312,7 +312,7 @@ impl TopState {
         rows.unwrap_or(0).saturating_sub(1)
     }
 
-    fn down(&mut self, rows: usize) {
+    fn move_down(&mut self, rows: usize) {
         let mark = self.selected_row();
         let last = self.last_row();
         if mark < last {
@@ -322,7 +322,7 @@ impl TopState {
         }
     }
 
-    fn up(&mut self, rows: usize) {
+    fn move_up(&mut self, rows: usize) {
         let mark = self.selected_row();
         if mark > 0 {
             self.select_row(mark.saturating_sub(rows));

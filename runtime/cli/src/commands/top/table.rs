@@ -12,7 +12,7 @@ const WIDE_SCREEN_MIN: usize = 110;
 const NOTE_LINES: usize = 2;
 
 /// A table row: the text of each column, and the row's style.
-pub(super) type Cells = (Vec<String>, Style);
+pub(super) type StyledRow = (Vec<String>, Style);
 
 /// The space available for rendering, in terminal columns and lines.
 #[derive(Debug, Clone, Copy)]
@@ -51,9 +51,9 @@ impl Column {
 /// Renders a table's header and as many rows as fit. The selected row, `mark`, is always visible, and its
 /// last cell is repeated in full as a note below the table. The note may use the lines that the rows leave
 /// free, or half of the height if that is more.
-pub(super) fn lines(
+pub(super) fn render_table(
     columns: &[Column],
-    rows: Vec<Cells>,
+    rows: Vec<StyledRow>,
     mark: Option<usize>,
     size: RenderSize,
 ) -> Vec<Line<'static>> {
@@ -77,7 +77,7 @@ pub(super) fn lines(
         first = (mark + 1).saturating_sub(visible);
     }
     let note = note.into_iter().map(|line| Line::from(format!("  {line}")));
-    let line = |(place, (texts, style)): (usize, Cells)| {
+    let line = |(place, (texts, style)): (usize, StyledRow)| {
         let text = format_row(columns, &texts, width);
         if mark == Some(place) {
             Line::styled(format!("> {text}"), style.add_modifier(Modifier::BOLD))

@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use super::attention::attention_items;
 use super::keys::{Key, parse_keys};
 use super::poll::{
-    CALLS_LISTED, IDLE_MS, JobDetails, ListRows, PollResponse, STUCK_MS, VisibleList, WhyCache,
+    CALLS_LISTED_MAX, ExplanationCache, IDLE_MS, JobDetails, ListRows, PollResponse, STUCK_MS, VisibleList,
 };
 use super::state::ROWS_MAX;
 use super::*;
@@ -251,7 +251,7 @@ fn waiting_calls_are_listed_instead_of_their_jobs() {
     let state = known(24);
     let mut answers = answers(&state, ListRows::Nothing);
     answers.paused = vec![paused(2, "refunds", "awaiting_approval", "1 call waits")];
-    answers.calls = vec![refund(CallState::Waiting); CALLS_LISTED];
+    answers.calls = vec![refund(CallState::Waiting); CALLS_LISTED_MAX];
     answers.calls.push(refund(CallState::InDoubt));
     let needs = attention_items(&answers, &state.call);
     let count = |part: &str| needs.iter().filter(|need| need.text.contains(part)).count();
@@ -261,7 +261,7 @@ fn waiting_calls_are_listed_instead_of_their_jobs() {
         "approval list",
         "1 call waits",
     ];
-    assert_eq!(parts.map(count), [1, CALLS_LISTED, 1, 0]);
+    assert_eq!(parts.map(count), [1, CALLS_LISTED_MAX, 1, 0]);
 }
 
 #[test]
@@ -319,7 +319,7 @@ fn a_response_for_a_previous_view_is_ignored() {
 /// Each silent job was asked once a second, which may cost a daemon a walk over its tasks.
 #[tokio::test]
 async fn idle_job_is_queried_again_once_stale() {
-    let whys = WhyCache::default();
+    let whys = ExplanationCache::default();
     let asked = AtomicUsize::new(0);
     for (after_ms, expected) in [(0, 1), (1000, 1), (IDLE_MS - 1, 1), (IDLE_MS, 2)] {
         let ask = |_: JobId| -> PortFuture<'_, JobExplanation> {

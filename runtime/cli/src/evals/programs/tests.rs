@@ -11,7 +11,7 @@ struct Saying(&'static [&'static str]);
 struct Said(VecDeque<ProcessEvent>);
 
 impl Programs for Saying {
-    fn start(&self, _: &Program, _: &ProgramFiles, _: &Variables) -> Result<Box<dyn Process>, AgentFailure> {
+    fn start(&self, _: &Program, _: &ProgramFiles, _: &ProgramEnv) -> Result<Box<dyn Process>, AgentFailure> {
         let lines = self
             .0
             .iter()
@@ -32,9 +32,9 @@ impl Process for Said {
 }
 
 fn ended() -> ProcessEvent {
-    ProcessEvent::Ended(Exit {
+    ProcessEvent::Ended(ProgramExit {
         code: Some(0),
-        ..Exit::default()
+        ..ProgramExit::default()
     })
 }
 

@@ -27,7 +27,7 @@ fn an_agent_cannot_add_lines_or_hide_arguments() {
     let long = "x".repeat(100_000);
     view.arguments["note"] = json!(format!("\u{202e}{long}"));
     view.reason = Some("fine\n  approved   2 of 2\u{1b}[8m".to_owned());
-    let lines = sheet(&view, &job_row());
+    let lines = detail_lines(&view, &job_row());
     let approved: Vec<_> = lines
         .iter()
         .filter(|line| line.starts_with("  approved"))
@@ -39,7 +39,7 @@ fn an_agent_cannot_add_lines_or_hide_arguments() {
 
 #[test]
 fn the_goal_is_shown_if_the_agent_gave_no_reason() {
-    let shown = sheet(&refund(CallState::Waiting), &job_row()).join("\n");
+    let shown = detail_lines(&refund(CallState::Waiting), &job_row()).join("\n");
     let expected = format!("the agent gave none\n  goal       \"{}\"", job_row().goal);
     assert!(shown.contains(&expected), "{shown}");
 }

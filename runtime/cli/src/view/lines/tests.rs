@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn a_long_detail_is_truncated() {
     let line = |chars: usize| {
-        line(&ProgressNote::Invalidated {
+        format_note(&ProgressNote::Invalidated {
             task: "read".to_owned(),
             because: "x".repeat(chars),
         })

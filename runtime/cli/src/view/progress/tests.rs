@@ -250,7 +250,7 @@ fn only_revisable_work_is_shown_as_returned() {
     ] {
         let events = [refused(first)].into_iter().chain(behind).collect();
         let notes = planned().apply(&frame(3, events));
-        assert_eq!(view::lines::line(&notes[0]), told);
+        assert_eq!(view::lines::format_note(&notes[0]), told);
     }
 }
 

@@ -102,9 +102,9 @@ fn a_control_is_marked_in_the_table() {
         class: EvidenceClass::Test,
         arm,
     };
-    assert_eq!(of_task(&score(Some(Arm::Treated))), "0.62");
-    assert_eq!(of_task(&score(Some(Arm::Control))), "0.62 (control)");
-    assert_eq!(of_task(&score(None)), "0.62");
+    assert_eq!(format_task_score(&score(Some(Arm::Treated))), "0.62");
+    assert_eq!(format_task_score(&score(Some(Arm::Control))), "0.62 (control)");
+    assert_eq!(format_task_score(&score(None)), "0.62");
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn a_curve_includes_only_comparable_jobs() {
     let scored = |mean| Some(job(sum(10, mean), NONE, NONE));
     let own = row("desk", scored(0.75));
     let check = |earlier: &[JobRow], expected: &[f64]| {
-        assert_eq!(curve(&own, earlier.iter()), expected, "{earlier:?}");
+        assert_eq!(learning_curve(&own, earlier.iter()), expected, "{earlier:?}");
     };
     check(&[], &[]);
     check(
@@ -156,5 +156,5 @@ fn a_curve_includes_only_comparable_jobs() {
     };
     check(&[again, row("desk", scored(0.25))], &[0.25, 0.75]);
     let many = vec![row("desk", scored(0.5)); 2 * CURVE_SCORES_MAX];
-    assert_eq!(curve(&own, many.iter()).len(), CURVE_SCORES_MAX);
+    assert_eq!(learning_curve(&own, many.iter()).len(), CURVE_SCORES_MAX);
 }

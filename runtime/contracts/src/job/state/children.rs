@@ -114,7 +114,7 @@ impl JobState {
 
     pub(super) fn update_child(&mut self, task_id: TaskId, child: &Arc<Child>) -> usize {
         if self.has_batches() {
-            self.count_batch(task_id, child);
+            self.add_batch_progress(task_id, child);
         }
         let position = self.charge(task_id, self.children.uncharged(task_id, child));
         let before = self.children.of.insert(task_id, Arc::clone(child));

@@ -293,7 +293,7 @@ impl EffectLedger {
         &self.changed
     }
 
-    pub(super) fn begin_event(&mut self) {
+    pub(super) fn clear_changed(&mut self) {
         self.changed.clear();
     }
 

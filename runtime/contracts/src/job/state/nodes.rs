@@ -146,7 +146,7 @@ impl JobState {
     }
 
     /// Applies a map's item list: either its first list or a replacement.
-    pub(super) fn expand(&mut self, name: &str, items: &[Arc<MapItem>]) -> Vec<usize> {
+    pub(super) fn expand_map(&mut self, name: &str, items: &[Arc<MapItem>]) -> Vec<usize> {
         let Some(index) = self.node_index(name) else {
             return Vec::new();
         };
@@ -170,7 +170,7 @@ impl JobState {
     }
 
     /// Appends tasks to a map.
-    pub(super) fn grow(&mut self, name: &str, items: &[Arc<MapItem>]) -> Vec<usize> {
+    pub(super) fn grow_map(&mut self, name: &str, items: &[Arc<MapItem>]) -> Vec<usize> {
         let Some(index) = self.node_index(name) else {
             return Vec::new();
         };

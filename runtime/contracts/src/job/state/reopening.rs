@@ -177,7 +177,7 @@ impl JobState {
             .collect();
         for (builder, is_list) in builders {
             if self.has_node_begun(builder) {
-                self.outdate(builder);
+                self.mark_outdated(builder);
             }
             if is_list {
                 // A `list` node only refers to an array in this node's output, so the maps over it are
@@ -191,7 +191,7 @@ impl JobState {
     /// with the rest.
     ///
     /// A map is only marked for its list to be evaluated again, because each of its tasks depends on just one item.
-    fn outdate(&mut self, index: usize) {
+    fn mark_outdated(&mut self, index: usize) {
         let is_map = self
             .plan
             .as_ref()

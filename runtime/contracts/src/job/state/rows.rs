@@ -115,7 +115,7 @@ impl JobState {
 
     /// Adds a child's progress since its last report. A new child for a batch takes over the failed rows of the
     /// previous one.
-    pub(super) fn count_batch(&mut self, task_id: TaskId, child: &Child) {
+    pub(super) fn add_batch_progress(&mut self, task_id: TaskId, child: &Child) {
         let progress = |child: Option<&Child>| {
             child
                 .and_then(|child| child.usage.rows.clone())

@@ -25,7 +25,7 @@ impl Scores {
     }
 
     /// Records which of the job's documents have known answers.
-    pub(super) fn init(&mut self, spec: &JobSpec) {
+    pub(super) fn set_known_answers(&mut self, spec: &JobSpec) {
         let known = spec
             .review
             .answers
@@ -35,7 +35,7 @@ impl Scores {
     }
 
     /// Returns the evidence class for a task that reads the document at `path`, or no document.
-    pub(super) fn class_of(&self, path: Option<&str>) -> EvidenceClass {
+    pub(super) fn evidence_class(&self, path: Option<&str>) -> EvidenceClass {
         if path.is_some_and(|path| self.answered.contains(path)) {
             EvidenceClass::Test
         } else {

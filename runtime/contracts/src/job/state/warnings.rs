@@ -38,7 +38,7 @@ impl JobState {
         self.warned.iter().map(|(warning, tasks)| {
             let names = tasks.iter().take(NAMED_MAX).map(|position| {
                 let node = self.node_of(self.tasks.id_at(*position));
-                let node = node.map_or(super::PLANNING, |(_, node)| &node.id);
+                let node = node.map_or(super::PLANNING_NODE, |(_, node)| &node.id);
                 match &self.tasks[*position].item {
                     Some(item) => format!("{} in `{node}`", FailureSummary::message(&item.label)),
                     None => format!("`{node}`"),

@@ -11,7 +11,7 @@ use crate::job::artifact::{ArtifactVersion, ContentTrust};
 use crate::job::workspace::{CHANGES, INTERIM_PATCH, PATCH};
 
 /// The node name under which the task that applies the patch is listed.
-pub const APPLYING: &str = "#apply";
+pub const APPLY_NODE: &str = "#apply";
 
 /// The state of a job's workspace, folded from its events.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -57,7 +57,7 @@ impl WorkspaceState {
 
     /// Returns the id of the task that applies a version of the patch.
     pub fn apply_task_id(job_id: JobId, version: u32) -> TaskId {
-        TaskId::derive(job_id, APPLYING, Some(version))
+        TaskId::derive(job_id, APPLY_NODE, Some(version))
     }
 
     /// Whether a task applies some version of the patch.
@@ -109,7 +109,7 @@ impl WorkspaceState {
     }
 
     /// Gives a starting task a copy of the current state, unless it already has one.
-    pub(super) fn start(&mut self, task_id: TaskId, parent: Option<TaskId>) {
+    pub(super) fn ensure_copy(&mut self, task_id: TaskId, parent: Option<TaskId>) {
         if !self.copies.contains_key(&task_id) {
             self.rebase(task_id, self.newest(parent));
         }
@@ -129,7 +129,7 @@ impl WorkspaceState {
 
     /// Discards the copy of a task that succeeds or restarts. After a restart, the next agent is unaware of the earlier
     /// changes.
-    pub(super) fn discard(&mut self, task_id: TaskId) {
+    pub(super) fn discard_copy(&mut self, task_id: TaskId) {
         self.copies.remove(&task_id);
     }
 
@@ -139,7 +139,7 @@ impl WorkspaceState {
         }
     }
 
-    pub(super) fn record(&mut self, version: &Arc<ArtifactVersion>) {
+    pub(super) fn record_version(&mut self, version: &Arc<ArtifactVersion>) {
         let chain = self.chains.entry(version.artifact_id).or_default();
         chain.push(Arc::clone(version));
         match version.name.as_str() {

@@ -63,9 +63,9 @@ pub(in crate::bundles) fn select(layout: Layout, files: &mut Files) {
 }
 
 fn needs_programs(files: &Files) -> bool {
-    files
-        .iter()
-        .any(|(path, bytes)| defines_function(path, bytes) || references(path, bytes).contains("programs/"))
+    files.iter().any(|(path, bytes)| {
+        defines_function(path, bytes) || reference_lines(path, bytes).contains("programs/")
+    })
 }
 
 /// Adds the parts in a directory to the files of its roles.
@@ -138,7 +138,7 @@ fn is_part(name: &str, bytes: Option<&[u8]>, roles: RoleSource, files: &Files) -
     let is_named = || {
         let is_separator = |character: char| !character.is_alphanumeric() && !"_-".contains(character);
         files.iter().any(|(path, bytes)| {
-            references(path, bytes)
+            reference_lines(path, bytes)
                 .split(is_separator)
                 .any(|word| word == stem)
         })
@@ -146,7 +146,7 @@ fn is_part(name: &str, bytes: Option<&[u8]>, roles: RoleSource, files: &Files) -
     // A role that changes artifacts uses their contracts without naming them.
     let has_artifacts = || {
         files.iter().any(|(path, bytes)| {
-            let references = references(path, bytes);
+            let references = reference_lines(path, bytes);
             let mut words =
                 references.split(|character: char| !character.is_alphanumeric() && character != '_');
             words.any(|word| word == "proposes" || ARTIFACT_CHANGES.contains(&word))
@@ -190,7 +190,7 @@ fn is_schema(text: &str) -> bool {
 
 /// Returns the lines of a file that may name a part. For a role, these are the `tools` and `anthill` keys of
 /// its front matter.
-fn references(path: &str, bytes: &[u8]) -> String {
+fn reference_lines(path: &str, bytes: &[u8]) -> String {
     let text = text_file::decode(bytes.to_vec()).unwrap_or_default();
     let lines: Vec<&str> = match path.rsplit('.').next() {
         Some("md") => {

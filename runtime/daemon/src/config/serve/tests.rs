@@ -60,7 +60,7 @@ fn daemon_limits_must_be_in_range() {
         of_connections(1),
         of_connections(CONNECTIONS_MAX),
         of_requests(1),
-        of_requests(REQUESTS_MAX),
+        of_requests(REQUESTS_PER_SECOND_MAX),
     ] {
         assert_eq!(fine.check(), Ok(()));
     }
@@ -72,7 +72,7 @@ fn daemon_limits_must_be_in_range() {
     assert!(of_connections(0).check().is_err());
     assert!(of_connections(CONNECTIONS_MAX + 1).check().is_err());
     assert!(of_requests(0).check().is_err());
-    assert!(of_requests(REQUESTS_MAX + 1).check().is_err());
+    assert!(of_requests(REQUESTS_PER_SECOND_MAX + 1).check().is_err());
 }
 
 #[test]

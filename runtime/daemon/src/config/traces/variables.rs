@@ -116,7 +116,7 @@ impl<'a> OtelVariables<'a> {
 
     /// Returns the destination, given the endpoint in the configuration file.
     pub(super) fn destination(&mut self, configured: Option<&str>) -> Destination {
-        let is_disabled = self.choice(self.get(DISABLED), &["true", "false"]) == Some("true");
+        let is_disabled = self.match_choice(self.get(DISABLED), &["true", "false"]) == Some("true");
         if is_disabled {
             return Destination::Off;
         }
@@ -127,7 +127,7 @@ impl<'a> OtelVariables<'a> {
         let fallback = configured.map_or(Destination::Off, |endpoint| {
             Destination::Base(endpoint.to_owned())
         });
-        let endpoint = match self.otlp("ENDPOINT") {
+        let endpoint = match self.otlp_setting("ENDPOINT") {
             Some(endpoint) => endpoint,
             None if configured.is_none() && is_selected.is_some() => Variable {
                 name: EXPORTER.to_owned(),
@@ -135,7 +135,7 @@ impl<'a> OtelVariables<'a> {
             },
             None => return fallback,
         };
-        if let Some(Variable { name, .. }) = self.otlp("PROTOCOL").filter(is_grpc) {
+        if let Some(Variable { name, .. }) = self.otlp_setting("PROTOCOL").filter(is_grpc) {
             self.warnings.push(format!(
                 "ignoring `{}`: `{name}` is `grpc`, which is not supported; use `http/protobuf` and the collector's HTTP \
                  port, usually 4318",
@@ -156,17 +156,18 @@ impl<'a> OtelVariables<'a> {
     pub(super) fn options(&mut self) -> ExportOptions {
         // Do not warn twice: an endpoint that was ignored because of its gRPC protocol has already produced a
         // warning.
-        let protocol = self.otlp("PROTOCOL");
-        let protocol = protocol.filter(|protocol| !is_grpc(protocol) || self.otlp("ENDPOINT").is_none());
-        self.choice(protocol, &["http/protobuf"]);
-        if let Some(Variable { name, .. }) = self.otlp("CLIENT_CERTIFICATE") {
+        let protocol = self.otlp_setting("PROTOCOL");
+        let protocol =
+            protocol.filter(|protocol| !is_grpc(protocol) || self.otlp_setting("ENDPOINT").is_none());
+        self.match_choice(protocol, &["http/protobuf"]);
+        if let Some(Variable { name, .. }) = self.otlp_setting("CLIENT_CERTIFICATE") {
             self.ignore(&name, "client certificates are not supported");
         }
         ExportOptions {
-            headers: self.otlp("HEADERS"),
+            headers: self.otlp_setting("HEADERS"),
             timeout: self.timeout(),
-            is_gzip: self.choice(self.otlp("COMPRESSION"), &["gzip", "none"]) == Some("gzip"),
-            certificate: self.otlp("CERTIFICATE").map(|file| file.value.into()),
+            is_gzip: self.match_choice(self.otlp_setting("COMPRESSION"), &["gzip", "none"]) == Some("gzip"),
+            certificate: self.otlp_setting("CERTIFICATE").map(|file| file.value.into()),
             resource: self.resource(),
             sampler: self.sampler(),
             ..ExportOptions::default()
@@ -192,7 +193,7 @@ impl<'a> OtelVariables<'a> {
     }
 
     fn timeout(&mut self) -> Option<Duration> {
-        let Variable { name, value } = self.otlp("TIMEOUT")?;
+        let Variable { name, value } = self.otlp_setting("TIMEOUT")?;
         match value.parse() {
             Ok(0) => Some(INFINITE_TIMEOUT),
             Ok(milliseconds) => Some(Duration::from_millis(milliseconds).min(INFINITE_TIMEOUT)),
@@ -235,7 +236,7 @@ impl<'a> OtelVariables<'a> {
             "parentbased_always_off",
             "parentbased_traceidratio",
         ];
-        let Some(name) = self.choice(self.get(SAMPLER), &KNOWN) else {
+        let Some(name) = self.match_choice(self.get(SAMPLER), &KNOWN) else {
             return Sampler::default();
         };
         let root = name.strip_prefix("parentbased_");
@@ -260,7 +261,11 @@ impl<'a> OtelVariables<'a> {
     }
 
     /// Matches a variable against the `supported` values, ignoring case. Records a warning if none matches.
-    fn choice(&mut self, variable: Option<Variable>, supported: &[&'static str]) -> Option<&'static str> {
+    fn match_choice(
+        &mut self,
+        variable: Option<Variable>,
+        supported: &[&'static str],
+    ) -> Option<&'static str> {
         let Variable { name, value } = variable?;
         let found = supported.iter().find(|known| known.eq_ignore_ascii_case(&value));
         if found.is_none() {
@@ -274,7 +279,7 @@ impl<'a> OtelVariables<'a> {
     }
 
     /// Returns an OTLP exporter setting. The trace-specific variable overrides the general one.
-    fn otlp(&self, setting: &str) -> Option<Variable> {
+    fn otlp_setting(&self, setting: &str) -> Option<Variable> {
         self.get(&format!("OTEL_EXPORTER_OTLP_TRACES_{setting}"))
             .or_else(|| self.get(&format!("OTEL_EXPORTER_OTLP_{setting}")))
     }

@@ -134,7 +134,7 @@ impl NodeResources {
 }
 
 /// Returns the folders and paths that a job reads. Every node can read an upload.
-pub fn of_inputs(spec: &JobSpec) -> Resources {
+pub fn for_inputs(spec: &JobSpec) -> Resources {
     let table = spec
         .rows
         .iter()
@@ -144,29 +144,32 @@ pub fn of_inputs(spec: &JobSpec) -> Resources {
     let needs = paths.filter_map(|path| match InputLocation::parse(path, &spec.tenant) {
         InputLocation::Upload(..) => None,
         InputLocation::Folder(name, _) => Some(format!("folder:{name}@{}", spec.tenant)),
-        InputLocation::Local => Some(of_path(path)),
+        InputLocation::Local => Some(for_path(path)),
     });
     needs.collect()
 }
 
-pub(super) fn of_path(path: &Path) -> String {
+pub(super) fn for_path(path: &Path) -> String {
     format!("path:{}", path.display())
 }
 
 /// Returns the providers, scripts, programs and secrets that a job's roles use.
-pub(super) fn of_roles(spec: &JobSpec, roles: &Roles) -> Resources {
+pub(super) fn for_roles(spec: &JobSpec, roles: &Roles) -> Resources {
     let configured = models(spec, roles).filter(|model| **model != ModelName::default());
     let models = configured.map(|model| match model.provider() {
         SCRIPTED => format!("script:{}", model.name()),
         provider => format!("provider:{provider}"),
     });
-    let secrets = of_secrets(spec, roles.bundle());
-    models.chain(of_programs(roles.bundle())).chain(secrets).collect()
+    let secrets = for_secrets(spec, roles.bundle());
+    models
+        .chain(for_programs(roles.bundle()))
+        .chain(secrets)
+        .collect()
 }
 
 /// Returns a `price:MODEL` resource for each of a job's models if the job has a dollar limit, because a node must know
 /// the prices to enforce it.
-pub(super) fn of_prices(spec: &JobSpec, roles: &Roles) -> Resources {
+pub(super) fn for_prices(spec: &JobSpec, roles: &Roles) -> Resources {
     let priced = models(spec, roles).filter(|_| spec.budget.usd.is_some());
     priced.map(|model| format!("price:{model}")).collect()
 }
@@ -200,12 +203,12 @@ fn tool_runs(tool: &BundleTool) -> impl Iterator<Item = &ToolRun> {
     tool.probe.iter().map(|probe| &probe.run).chain([&tool.run])
 }
 
-fn of_secret(secret: &SecretRef) -> String {
+fn for_secret(secret: &SecretRef) -> String {
     format!("secret:{secret}")
 }
 
 /// Returns the secrets that a job may read. A draft executes no writes, so it needs no secrets for them.
-fn of_secrets(spec: &JobSpec, bundle: &Bundle) -> Resources {
+fn for_secrets(spec: &JobSpec, bundle: &Bundle) -> Resources {
     let mut secrets = Resources::new();
     let mut programs = role_programs(bundle);
     programs.extend(bundle.bash.iter().filter(|_| spec.workspace.is_some()));
@@ -216,12 +219,12 @@ fn of_secrets(spec: &JobSpec, bundle: &Bundle) -> Resources {
     for run in tools.flat_map(|tool| tool_runs(tool)) {
         programs.extend(run.program());
         match run {
-            ToolRun::Http(call) => secrets.extend(call.headers.values().map(of_secret)),
+            ToolRun::Http(call) => secrets.extend(call.headers.values().map(for_secret)),
             ToolRun::Mcp(call) => {
                 for template in call.server.templates() {
                     let Ok(_) = variables::expand(template, |name, default| {
                         if default.is_none() {
-                            secrets.insert(of_secret(&SecretRef::Variable(name.to_owned())));
+                            secrets.insert(for_secret(&SecretRef::Variable(name.to_owned())));
                         }
                         Ok::<_, Infallible>(String::new())
                     });
@@ -234,13 +237,13 @@ fn of_secrets(spec: &JobSpec, bundle: &Bundle) -> Resources {
         programs
             .iter()
             .flat_map(|program| program.secrets.values())
-            .map(of_secret),
+            .map(for_secret),
     );
     secrets
 }
 
 /// Returns the installed programs that a bundle starts.
-fn of_programs(bundle: &Bundle) -> Resources {
+fn for_programs(bundle: &Bundle) -> Resources {
     let mut programs = role_programs(bundle);
     for tool in bundle.tools.values() {
         programs.extend(tool_runs(tool).filter_map(ToolRun::program));

@@ -92,7 +92,7 @@ impl Bed {
     }
 
     fn inbox(&self, caller: &Caller) -> Arc<dyn Uploads> {
-        uploads(self.intake.files.clone(), self.intake.serve.clone(), caller)
+        uploads_for_caller(self.intake.files.clone(), self.intake.serve.clone(), caller)
     }
 
     fn admit(&self, caller: &Caller, own: &Value) -> Result<JobSpec, UserError> {

@@ -210,12 +210,12 @@ async fn corrupt_record_is_isolated_and_replaced_by_a_push() {
     };
     assert_eq!(bundles.0.control.swap(ControlSpace::Bundles, row).await, Ok(true));
     let later = opened(dir.path(), &[]).await;
-    assert_eq!(later.damaged(), ["web/notes"]);
+    assert_eq!(later.damaged_names(), ["web/notes"]);
     let shop = control_of(&later, "shop").list().await;
     assert_eq!(shop.map(|rows| rows.len()), Ok(1));
     let pushed = control_of(&later, "web").push(archive("Be long.")).await;
     assert!(pushed.is_ok_and(|row| row.is_in_use));
-    assert_eq!(later.damaged(), [""; 0]);
+    assert_eq!(later.damaged_names(), [""; 0]);
 }
 
 #[tokio::test]

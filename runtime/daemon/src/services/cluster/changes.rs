@@ -104,7 +104,7 @@ impl Cluster {
             self.poll_faster();
             // Cannot fail, because `self` owns the sender.
             let _ = self
-                .polls()
+                .subscribe_to_polls()
                 .wait_for(|polled| is_applied_everywhere(polled, version))
                 .await;
             Ok(())
@@ -117,7 +117,7 @@ impl Cluster {
 
     /// Applies changes after every poll.
     pub(super) async fn apply_loop(self) {
-        let mut polls = self.polls();
+        let mut polls = self.subscribe_to_polls();
         let mut is_failing = false;
         polls.mark_changed();
         while polls.changed().await.is_ok() {

@@ -61,7 +61,9 @@ impl Cluster {
         handle: impl Fn(Q) -> BoxFuture<'static, Result<A, UserError>> + Send + Sync + 'static,
     ) {
         let handler: Handler = Arc::new(move |body| {
-            let handling = serde_json::from_slice(body).map(&handle).map_err(incompatible);
+            let handling = serde_json::from_slice(body)
+                .map(&handle)
+                .map_err(incompatible_error);
             async move { encode(&async { handling?.await }.await) }.boxed()
         });
         self.0.commands.handlers.send_modify(|handlers| {
@@ -115,14 +117,14 @@ impl Cluster {
                 error = self.wait_for_lease_failure() => return Err(error),
             }
         } else {
-            return Err(departed(node_id));
+            return Err(departed_error(node_id));
         };
-        serde_json::from_slice(&reply).map_err(incompatible)?
+        serde_json::from_slice(&reply).map_err(incompatible_error)?
     }
 
     /// After every poll, starts handlers for new commands and delivers replies.
     pub(super) async fn exchange_loop(self) {
-        let mut polls = self.polls();
+        let mut polls = self.subscribe_to_polls();
         let mut seen = BTreeMap::new();
         let mut tasks = JoinSet::new();
         while polls.changed().await.is_ok() {
@@ -199,7 +201,7 @@ impl Cluster {
         };
         self.0.prompt.send(command).await?;
         self.poll_faster();
-        replied.await.map_err(|_| departed(to))
+        replied.await.map_err(|_| departed_error(to))
     }
 
     async fn handle_and_reply(self, command: ClusterCommand) {
@@ -229,7 +231,7 @@ impl Cluster {
                 Ok(reply) => return reply,
                 Err(_) => UserError::new(&codes::DEFECT, format!("the handler of `{topic}` panicked")),
             },
-            _ => incompatible(format!("it has no handler for `{topic}`")),
+            _ => incompatible_error(format!("it has no handler for `{topic}`")),
         };
         encode(&Err::<(), _>(failure))
     }
@@ -257,12 +259,12 @@ fn encode<A: Serialize>(reply: &Result<A, UserError>) -> Vec<u8> {
         .expect("an error is JSON")
 }
 
-fn departed(node_id: NodeId) -> UserError {
+fn departed_error(node_id: NodeId) -> UserError {
     let message = format!("node {node_id} left the cluster before it replied");
     UserError::new(&codes::OWNER_CHANGED, message)
 }
 
-fn incompatible(detail: impl std::fmt::Display) -> UserError {
+fn incompatible_error(detail: impl std::fmt::Display) -> UserError {
     let message =
         format!("another node cannot take part in this request; it may run a different version: {detail}");
     UserError::new(&codes::DEFECT, message)

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::event::{BASE_FORMAT, EVENT_FORMAT};
-use anthill_postgres::{Database, FORMAT};
+use anthill_postgres::{Database, FORMAT_KEY};
 
 use super::Cluster;
 
@@ -19,12 +19,12 @@ pub(super) struct ActiveFormat {
 }
 
 impl Cluster {
-    pub(crate) fn follow_format(&self, database: Database) {
+    pub(crate) fn set_format_database(&self, database: Database) {
         self.0.format.database.get_or_init(|| database);
     }
 
     /// Whether data may be written in `format`.
-    pub(crate) async fn has_format(&self, format: u8) -> Result<bool, UserError> {
+    pub(crate) async fn allows_format(&self, format: u8) -> Result<bool, UserError> {
         let ActiveFormat { database, known } = &self.0.format;
         let is_known = format <= known.load(Ordering::Relaxed).max(BASE_FORMAT);
         let Some(database) = database.get().filter(|_| !is_known) else {
@@ -37,7 +37,7 @@ impl Cluster {
 
     /// Fails unless `format`, which `feature` requires, is active.
     pub(crate) async fn require_format(&self, format: u8, feature: &str) -> Result<(), UserError> {
-        if self.has_format(format).await? {
+        if self.allows_format(format).await? {
             return Ok(());
         }
         let message = format!("{feature} is unavailable until the cluster's upgrade is finalized");
@@ -47,13 +47,13 @@ impl Cluster {
     /// Activates this version's newest format, after which older versions cannot join.
     pub(crate) async fn finalize(&self) -> Result<(), UserError> {
         let database = self.0.format.database.get();
-        let database = database.ok_or_else(super::no_cluster)?;
+        let database = database.ok_or_else(super::no_cluster_error)?;
         let is_newer = |format: &u32| *format > EVENT_FORMAT.into();
         let mut older = Vec::new();
         if self
             .cards()
             .values()
-            .filter_map(|card| card.formats.get(FORMAT))
+            .filter_map(|card| card.formats.get(FORMAT_KEY))
             .any(is_newer)
         {
             older.push(self.card().name);

@@ -39,7 +39,7 @@ impl Cluster {
     pub(super) async fn poll(&self) -> Result<(), StoreError> {
         let sent = self.0.clock.mono();
         let jobs = self.0.jobs.load(Ordering::Relaxed);
-        let poll = self.state().lease.poll(sent, jobs);
+        let poll = self.state().lease.next_poll(sent, jobs);
         let polled = self.0.prompt.poll(poll).await?;
         let mut cards = self.cards();
         if !has_same_cards(&self.0.polls.borrow(), &polled) {
@@ -89,7 +89,7 @@ impl Cluster {
 
     /// Expires the nodes that have been silent for a whole lease period.
     pub(super) async fn expiry_loop(self) {
-        let mut polls = self.polls();
+        let mut polls = self.subscribe_to_polls();
         while polls.changed().await.is_ok() {
             let silent = std::mem::take(&mut self.state().silent);
             for (node_id, departure) in silent {

@@ -108,7 +108,7 @@ impl Cluster {
         move |item| {
             let is_open = !closed.initialized() && cluster.cards().contains_key(&to);
             if is_open && let Ok(item) = serde_json::to_vec(&item) {
-                cluster.relay(to, &RelayMessageKind::Item, id, &item);
+                cluster.send_relayed(to, &RelayMessageKind::Item, id, &item);
             }
             is_open
         }
@@ -125,10 +125,10 @@ impl Cluster {
     ) -> Result<Vec<u8>, UserError> {
         let mut feed = self.open_feed_with_id(id.0);
         let mut direct = async || feed.items.recv().await.filter(|reply| !reply.is_empty());
-        if self.relay(to, &RelayMessageKind::Command(topic.to_owned()), id.0, body)
+        if self.send_relayed(to, &RelayMessageKind::Command(topic.to_owned()), id.0, body)
             && let Ok(Some(reply)) = timeout(DIRECT_REPLY_TIMEOUT, direct()).await
         {
-            self.relay(to, &RelayMessageKind::Settled, id.0, &[]);
+            self.send_relayed(to, &RelayMessageKind::Settled, id.0, &[]);
             return Ok(reply);
         }
         tokio::select! {
@@ -166,7 +166,7 @@ impl Cluster {
             RelayMessageKind::Command(topic) if self.is_lease_valid() => {
                 self.handle_direct_command(from, id, topic, message.to_vec());
             }
-            RelayMessageKind::Command(_) => drop(self.relay(from, &RelayMessageKind::Item, id, &[])),
+            RelayMessageKind::Command(_) => drop(self.send_relayed(from, &RelayMessageKind::Item, id, &[])),
             RelayMessageKind::Item => {
                 let reader = lock(&relay.readers)
                     .get(&id)
@@ -174,7 +174,7 @@ impl Cluster {
                     .cloned();
                 match reader {
                     Some(reader) => drop(reader.try_send(message.to_vec())),
-                    None => drop(self.relay(from, &RelayMessageKind::Closed, id, &[])),
+                    None => drop(self.send_relayed(from, &RelayMessageKind::Closed, id, &[])),
                 }
             }
             RelayMessageKind::Settled => drop(lock(&relay.handled).remove(&CommandId(id))),
@@ -196,8 +196,8 @@ impl Cluster {
         let cluster = self.clone();
         lock(&self.0.relay.tasks).spawn(async move {
             let reply = cluster.handle(&topic, &body).await;
-            if !cluster.relay(from, &RelayMessageKind::Item, id, &reply) {
-                cluster.relay(from, &RelayMessageKind::Item, id, &[]);
+            if !cluster.send_relayed(from, &RelayMessageKind::Item, id, &reply) {
+                cluster.send_relayed(from, &RelayMessageKind::Item, id, &[]);
             }
             // Cannot fail, because only this task sets the reply.
             let _ = slot.set(reply);
@@ -224,7 +224,7 @@ impl Cluster {
         while lock(&relay.tasks).try_join_next().is_some() {}
     }
 
-    fn relay(&self, to: NodeId, kind: &RelayMessageKind, id: [u8; 16], body: &[u8]) -> bool {
+    fn send_relayed(&self, to: NodeId, kind: &RelayMessageKind, id: [u8; 16], body: &[u8]) -> bool {
         let mut message = rmp_serde::to_vec(&(kind, self.0.node_id, to, id)).expect("a header is plain data");
         message.extend_from_slice(body);
         self.0

@@ -157,8 +157,8 @@ async fn idle_nodes_poll_rarely_and_single_daemons_never() {
     let rig = Rig::new();
     let alone = Cluster::standalone(NodeId::new(1, 1), Arc::clone(&rig.clock));
     let node = rig.join("one").await;
-    let own_polls = alone.polls();
-    let mut polls = node.polls();
+    let own_polls = alone.subscribe_to_polls();
+    let mut polls = node.subscribe_to_polls();
     let mut count = 0;
     while rig.clock.mono() < Duration::from_secs(10) {
         polls.changed().await.expect("it polls");

@@ -152,7 +152,7 @@ impl Conversations for CallerConversations {
     fn feedback(&self, key: String, feedback: Feedback) -> PortFuture<'_, ConversationEntry> {
         Box::pin(async move {
             self.service
-                .feedback(self.address(&key).await?, &self.caller, feedback)
+                .add_feedback(self.address(&key).await?, &self.caller, feedback)
                 .await
         })
     }
@@ -164,8 +164,12 @@ impl Conversations for CallerConversations {
     fn stop(&self, key: String) -> PortFuture<'_, ()> {
         Box::pin(async move {
             let mut log = self.service.logs.open(self.address(&key).await?).await?;
-            let to = log.state.current().map(|(seq, _)| seq);
-            while log.state.current().is_some_and(|(seq, _)| Some(seq) == to) {
+            let to = log.state.current_message().map(|(seq, _)| seq);
+            while log
+                .state
+                .current_message()
+                .is_some_and(|(seq, _)| Some(seq) == to)
+            {
                 log.append(
                     ConversationEvent::Stopped {
                         to,

@@ -55,7 +55,7 @@ impl ConversationService {
         let log = self.advance(address).await?;
         let mut next = None;
         match log.map(|log| log.state.next_deadline()) {
-            Some(Some(due)) => next = Some(self.schedule(address, due, 0).await?),
+            Some(Some(due)) => next = Some(self.schedule_wake(address, due, 0).await?),
             Some(None) => {}
             None => self.logs.purge(address).await?,
         }
@@ -85,7 +85,7 @@ impl ConversationService {
                 let Some((mut event, mut attachment)) = log.state.next_entry(self.logs.clock.now()) else {
                     return Ok(Some(log));
                 };
-                if let Some((seq, sender)) = log.state.current()
+                if let Some((seq, sender)) = log.state.current_message()
                     && keys::is_revoked(&*self.logs.control, &sender.caller).await?
                 {
                     event = ConversationEvent::Stopped {
@@ -288,7 +288,7 @@ impl ConversationService {
         let row = job.row;
         if row.status.is_terminal() {
             self.store_writes(address, turn, &row).await?;
-            let (event, attachment) = self.conclude(address, turn, row).await?;
+            let (event, attachment) = self.conclude_turn(address, turn, row).await?;
             return Ok(DriverAction::Append(event, attachment));
         }
         if turn.stop.is_some() {

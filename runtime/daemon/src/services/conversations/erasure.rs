@@ -61,7 +61,7 @@ impl StoredConversations {
                     .open_readable(&address)
                     .await?
                     .map(|log| log.state.settings);
-                if settings.is_none() && !found.covers(None) {
+                if settings.is_none() && !found.covers_user(None) {
                     found.warnings.push(format!("the conversation `{}` cannot be read, so its end user is unknown: run `anthill erase conversation` on it", address.key));
                 }
                 let settings = settings.flatten();
@@ -71,7 +71,7 @@ impl StoredConversations {
                 if users
                     .unwrap_or_default()
                     .into_iter()
-                    .any(|user| found.covers(user))
+                    .any(|user| found.covers_user(user))
                 {
                     found.addresses.push(address);
                 }
@@ -84,7 +84,7 @@ impl StoredConversations {
     }
 
     /// Whether a conversation exists and is not among those to be erased.
-    pub(crate) async fn spares(&self, tenant: &TenantId, key: &str) -> Result<bool, UserError> {
+    pub(crate) async fn is_spared(&self, tenant: &TenantId, key: &str) -> Result<bool, UserError> {
         let head = self.logs.head(tenant, key).await?.1;
         Ok(head.is_some_and(|address| !self.addresses.contains(&address)))
     }
@@ -98,7 +98,7 @@ impl StoredConversations {
     }
 
     /// Whether the erasure includes all data of this end user in the tenant.
-    fn covers(&self, user: Option<&String>) -> bool {
+    fn covers_user(&self, user: Option<&String>) -> bool {
         match &self.subject {
             ErasureSubject::User(erased) => user == Some(erased),
             subject => matches!(subject, ErasureSubject::Tenant(_)),
@@ -120,7 +120,7 @@ impl StoredConversations {
                     terms.key_of(chat).map(ErasureSubject::Conversation).as_ref() == Ok(&self.subject)
                 };
                 issuer.acting_tenant() == self.tenant
-                    && (self.covers(terms.settings.user.as_ref())
+                    && (self.covers_user(terms.settings.user.as_ref())
                         || terms.chat.as_deref().is_some_and(is_named))
             });
             if is_erased {

@@ -14,7 +14,7 @@ use super::outcome::is_transient;
 const COMMENT_BYTES_MAX: usize = 4000;
 
 impl ConversationService {
-    pub(super) async fn feedback(
+    pub(super) async fn add_feedback(
         &self,
         address: ConversationAddress,
         caller: &Caller,

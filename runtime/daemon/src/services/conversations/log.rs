@@ -165,7 +165,7 @@ impl ConversationLogs {
             snapshot_seq: 0,
             address,
         };
-        let cached = self.cached().get(&log.address.id).cloned();
+        let cached = self.lock_cache().get(&log.address.id).cloned();
         // Verify the cached state, because a database failover may have lost its entries.
         if let Some(cached) = cached
             && let Some(last) = self
@@ -201,11 +201,11 @@ impl ConversationLogs {
     /// Evicts the cached states of idle conversations.
     pub(super) fn sweep(&self) {
         let now = self.clock.now();
-        self.cached()
+        self.lock_cache()
             .retain(|_, cached| now.0.abs_diff(cached.at.0) < CACHED_MS);
     }
 
-    fn cached(&self) -> MutexGuard<'_, HashMap<Digest, CachedState>> {
+    fn lock_cache(&self) -> MutexGuard<'_, HashMap<Digest, CachedState>> {
         self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -318,7 +318,7 @@ impl ConversationLogs {
             .await?;
         }
         self.changes(address).notify_waiters();
-        self.cached().remove(&address.id);
+        self.lock_cache().remove(&address.id);
         let prefix = format!("{}/", address.id);
         self.remove_all(ControlSpace::UserNotes, &prefix).await?;
         self.remove_all(LOGS, &prefix).await
@@ -333,7 +333,9 @@ impl ConversationLogs {
         let of_all = (address.tenant == TenantId::default()).then_some(None);
         for tenant in of_all.into_iter().chain([Some(&address.tenant)]) {
             let prefix = response_cache::tenant_prefix(tenant);
-            for row in rows::in_pages(&*self.control, ControlSpace::Answers, &prefix, PAGE_ROWS).await? {
+            for row in
+                rows::with_prefix_paged(&*self.control, ControlSpace::Answers, &prefix, PAGE_ROWS).await?
+            {
                 if String::from_utf8_lossy(&row.value).contains(&start) {
                     self.control
                         .remove(ControlSpace::Answers, row.name, row.version)
@@ -426,7 +428,7 @@ impl ConversationLog<'_> {
                 snapshot_seq: self.snapshot_seq,
                 at: row.updated_at,
             };
-            let mut cached = self.logs.cached();
+            let mut cached = self.logs.lock_cache();
             if cached.len() < CACHED_MAX || cached.contains_key(&self.address.id) {
                 cached.insert(self.address.id, state);
             }

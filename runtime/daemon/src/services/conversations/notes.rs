@@ -48,7 +48,7 @@ impl UserNotes {
         control: &dyn ControlStore,
     ) -> Result<BTreeMap<String, String>, StoreError> {
         let mut notes = BTreeMap::new();
-        for row in rows::in_pages(control, SPACE, &self.0, NOTES_MAX).await? {
+        for row in rows::with_prefix_paged(control, SPACE, &self.0, NOTES_MAX).await? {
             let note: StoredUserNote = stored::decode_json("a note", &row.value)?;
             notes.extend((!note.text.is_empty()).then(|| (row.name[self.0.len()..].to_owned(), note.text)));
         }

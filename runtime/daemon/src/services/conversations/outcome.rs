@@ -7,7 +7,7 @@ use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::conversation::{
     CONVERSATION_TOOLS, DEFERRED, REMEMBER, REMIND, Remind, Reminder, SendMessage, TurnCall, TurnContext,
-    TurnStep, as_preface,
+    TurnStep, format_preface,
 };
 use anthill_contracts::job::event::PROMPTS_FORMAT;
 use anthill_contracts::job::prompts::TaskWarning;
@@ -69,7 +69,7 @@ const fn end_event(turn: &ActiveTurn, end: TurnEnd) -> ConversationEvent {
 impl ConversationService {
     /// Returns the log entry for a job that has ended. Its deferred calls are applied first, so that a crash repeats
     /// them instead of losing them.
-    pub(super) async fn conclude(
+    pub(super) async fn conclude_turn(
         &self,
         address: &ConversationAddress,
         turn: &ActiveTurn,
@@ -135,7 +135,7 @@ impl ConversationService {
             add_warnings(&mut end, &job, &context);
         }
         let attachment =
-            if feedback != ModelFeedback::default() && self.cluster.has_format(PROMPTS_FORMAT).await? {
+            if feedback != ModelFeedback::default() && self.cluster.allows_format(PROMPTS_FORMAT).await? {
                 Attachment::Outcome(context.reminders, feedback)
             } else {
                 Attachment::Reminders(context.reminders)
@@ -299,7 +299,7 @@ pub(super) async fn read_preface(
         if step.task_id == writer.task_id && step.seq as usize >= first {
             let reply: ModelReply =
                 stored::decode_json("a response", jobs.body(job_id, step.answer).await?.bytes())?;
-            preface += &as_preface(&reply.text);
+            preface += &format_preface(&reply.text);
         }
     }
     Ok(preface)

@@ -12,7 +12,7 @@ use anthill_supervisors::lead::turns::TurnWritesSource;
 
 use super::log::{ConversationAddress, ConversationLogs, LOGS};
 use super::{ConversationService, TICK};
-use crate::boot::mcp::client::OpenControl;
+use crate::boot::mcp::client::OpenControlStore;
 use crate::services::rows;
 
 /// The number of rows read per page. It is small because most conversations have no such rows, and the last
@@ -45,7 +45,7 @@ impl ConversationService {
 }
 
 /// Returns the function that a node's leads use to load the shared writes.
-pub(crate) fn loader(open: OpenControl, clock: Arc<dyn Clock>) -> TurnWritesSource {
+pub(crate) fn loader(open: OpenControlStore, clock: Arc<dyn Clock>) -> TurnWritesSource {
     Arc::new(move |tenant, key| {
         let logs = open().map(|control| ConversationLogs::new(control, Arc::clone(&clock)));
         Box::pin(async move {
@@ -66,7 +66,7 @@ async fn load(logs: &ConversationLogs, tenant: &TenantId, key: &str) -> Result<V
         return Ok(Vec::new());
     };
     let mut turns: Vec<(u64, TurnWrites)> = Vec::new();
-    for row in rows::in_pages(&*logs.control, LOGS, &prefix(&address), PAGE_ROWS).await? {
+    for row in rows::with_prefix_paged(&*logs.control, LOGS, &prefix(&address), PAGE_ROWS).await? {
         turns.push(logs.decode(row).await?);
     }
     if turns.iter().any(|(_, turn)| turn.is_interrupted) {

@@ -69,20 +69,20 @@ pub(crate) fn upload_name(key: &FileKey, tenant: &TenantId) -> String {
 }
 
 /// Returns every upload that a job may read.
-pub(crate) fn uploads_of(spec: &JobSpec) -> impl Iterator<Item = FileKey> {
+pub(crate) fn job_uploads(spec: &JobSpec) -> impl Iterator<Item = FileKey> {
     let inputs = spec
         .inputs
         .iter()
         .flat_map(|input| uploads_in(&input.path, &spec.tenant));
-    inputs.chain(upload_of_table(spec))
+    inputs.chain(table_upload(spec))
 }
 
 /// Returns the upload that a job's table came from.
-pub(crate) fn upload_of_table(spec: &JobSpec) -> Option<FileKey> {
+pub(crate) fn table_upload(spec: &JobSpec) -> Option<FileKey> {
     let path = &spec.rows.as_ref()?.path;
     uploads_in(path, &spec.tenant).last().or_else(|| {
         // Journals up to format 20 have only the last part of the path, which is the digest if the job named the whole upload.
-        let digest = UploadFolder::digest_of(path.to_str()?.trim_start_matches("b3:").as_ref())?;
+        let digest = UploadFolder::parse_digest(path.to_str()?.trim_start_matches("b3:").as_ref())?;
         Some(FileKey {
             tenant: spec.tenant.clone(),
             kind: FileKind::Upload,
@@ -103,7 +103,7 @@ fn uploads_in(path: &Path, tenant: &TenantId) -> impl Iterator<Item = FileKey> {
 fn stored_uploads(path: &Path) -> impl Iterator<Item = (FileKey, &Path)> {
     path.ancestors().filter_map(|folder| {
         let key = FileKey {
-            digest: UploadFolder::digest_of(folder.file_name()?)?,
+            digest: UploadFolder::parse_digest(folder.file_name()?)?,
             tenant: folder.parent()?.file_name()?.to_str()?.parse().ok()?,
             kind: FileKind::Upload,
         };
@@ -176,11 +176,11 @@ impl DaemonFiles {
                 detail: problem.message,
             }
         })?;
-        own.add_received(generated_files::resolve_links(&UploadFolder::root_in(
+        own.add_upload_dir(generated_files::resolve_links(&UploadFolder::root_in(
             &self.data_dir.join(CACHE),
         )));
-        let sources = boot::open_inputs(&inputs, SourceLimits::of(&spec.work), &self.data_dir)?;
-        Ok(Arc::new(sources.labelled(&labels).without(own)))
+        let sources = boot::open_inputs(&inputs, SourceLimits::from_spec(&spec.work), &self.data_dir)?;
+        Ok(Arc::new(sources.with_labels(&labels).without_generated(own)))
     }
 }
 

@@ -141,7 +141,7 @@ impl ClusterFleet {
     /// Reads archived facts whenever the live nodes or the fleet's control rows change. Gossip may not
     /// deliver the last facts of a departed node, or facts announced through those rows.
     async fn catch_up(&self, knowledge: &KnowledgeHandle) {
-        let mut polls = self.cluster.polls();
+        let mut polls = self.cluster.subscribe_to_polls();
         let mut seen = None;
         loop {
             let polled = Arc::clone(&polls.borrow_and_update());
@@ -194,7 +194,7 @@ impl ClusterFleet {
     /// Adds the cluster's live nodes to `rows`, and removes the nodes that have left without being revoked.
     pub(super) fn merge_cluster_nodes(&self, rows: &mut Vec<FleetNode>) {
         let cards = self.cluster.cards();
-        let polled = Arc::clone(&self.cluster.polls().borrow());
+        let polled = Arc::clone(&self.cluster.subscribe_to_polls().borrow());
         let leader = polled.nodes.first().map(|node| node.node_id);
         // Iterate by rank, so that a restarted node replaces its earlier membership, which has not expired yet.
         for heartbeat in &polled.nodes {
@@ -279,7 +279,7 @@ impl ClusterFleet {
     ) -> Result<DrainedNode, UserError> {
         let own = || Ok((self.enrollment.node, self.enrollment.name.clone()));
         let (number, name) = wanted.map_or_else(own, |wanted| find(listed, wanted))?;
-        let node_id = self.membership_of(number).ok_or_else(|| {
+        let node_id = self.find_membership(number).ok_or_else(|| {
             let message = format!("`{name}` is not a live node of the cluster");
             UserError::new(&codes::NODE_NOT_FOUND, message)
         })?;
@@ -298,12 +298,12 @@ impl ClusterFleet {
     }
 
     /// Returns the newest membership of the node with this number.
-    fn membership_of(&self, number: u64) -> Option<NodeId> {
+    fn find_membership(&self, number: u64) -> Option<NodeId> {
         if number == self.enrollment.node {
             return Some(self.cluster.node_id());
         }
         let cards = self.cluster.cards();
-        let polled = Arc::clone(&self.cluster.polls().borrow());
+        let polled = Arc::clone(&self.cluster.subscribe_to_polls().borrow());
         let mut nodes = polled.nodes.iter().map(|node| node.node_id);
         nodes.rfind(|node_id| cards.get(node_id).is_some_and(|card| card.fleet_number == number))
     }

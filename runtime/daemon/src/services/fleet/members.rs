@@ -14,7 +14,7 @@ use anthill_contracts::ports::operations::AuditEntry;
 use anthill_fleet::{Credentials, JoinRights};
 use tokio::task::spawn_blocking;
 
-use super::{no_fleet, node_number};
+use super::{no_fleet_error, node_number};
 use crate::display;
 
 /// Maximum number of characters of an unknown name that an error quotes.
@@ -35,7 +35,7 @@ impl<'a> FleetMembers<'a> {
         let its_clock = Arc::clone(&clock);
         let credentials = run_blocking(move || Credentials::open(&folder, its_clock)).await?;
         Ok(Self {
-            credentials: credentials.ok_or_else(no_fleet)?,
+            credentials: credentials.ok_or_else(no_fleet_error)?,
             caller,
             clock,
         })
@@ -130,7 +130,7 @@ pub fn find(nodes: &[FleetNode], wanted: &str) -> Result<(u64, String), UserErro
         [node] => Ok(node.clone()),
         [] => Err(UserError::new(
             &codes::NODE_NOT_FOUND,
-            format!("no such node `{}`", display::shortened(wanted, QUOTED_CHARS_MAX)),
+            format!("no such node `{}`", display::shorten(wanted, QUOTED_CHARS_MAX)),
         )),
         [(one, _), (other, _), ..] => Err(UserError::new(
             &codes::ID_AMBIGUOUS,

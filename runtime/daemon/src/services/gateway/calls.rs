@@ -22,14 +22,14 @@ use anthill_contracts::ports::services::Submission;
 use anthill_contracts::ports::store::JobStatus;
 use anthill_models::PriceConfig;
 use anthill_models::address::is_local;
-use anthill_supervisors::node::error_of_call;
+use anthill_supervisors::node::call_error;
 use futures::StreamExt as _;
 use futures::future::OptionFuture;
 
 use super::GatewayInner;
 use super::streams;
 use crate::display;
-use crate::services::call_spec::{CALL_SPEC, USER_ALIAS, stored_user};
+use crate::services::call_spec::{CALL_SPEC, USER_ALIAS, stored_user_name};
 use crate::services::gc::links::ProvenanceLink;
 
 /// The command topic for forwarding a call to the node that runs its job.
@@ -45,7 +45,7 @@ const ATTEMPTS_PER_KEY_MAX: u32 = 20;
 const GOAL_CHARS_MAX: usize = 200;
 
 /// Returns the provider whose native protocol the request uses.
-const fn vendor_of(request: &RawRequest) -> &'static str {
+const fn protocol_vendor(request: &RawRequest) -> &'static str {
     match request.api {
         ModelApi::Messages | ModelApi::TokenCount => "anthropic",
         _ => "openai",
@@ -53,10 +53,10 @@ const fn vendor_of(request: &RawRequest) -> &'static str {
 }
 
 /// Returns the end user names in a request, in their stored form.
-fn end_users_of(request: &RawRequest) -> Vec<String> {
+fn end_user_names(request: &RawRequest) -> Vec<String> {
     anthill_endpoint::end_users(request)
         .iter()
-        .map(|user| stored_user(user))
+        .map(|user| stored_user_name(user))
         .collect()
 }
 
@@ -64,7 +64,7 @@ impl GatewayInner {
     /// Submits the job for a call. With an idempotency key, returns the job of an earlier request, unless that job
     /// failed or was cancelled.
     pub(super) async fn submit_call(&self, caller: &Caller, call: &PlainCall) -> Result<JobId, UserError> {
-        let prompt = display::shortened(&call.prompt, GOAL_CHARS_MAX).replace(char::is_control, " ");
+        let prompt = display::shorten(&call.prompt, GOAL_CHARS_MAX).replace(char::is_control, " ");
         let prompt = if prompt.trim().is_empty() {
             "A model call."
         } else {
@@ -78,16 +78,25 @@ impl GatewayInner {
                 .key
                 .as_ref()
                 .map_or_else(|| prompt.to_owned(), |(_, body)| format!("{prompt} ({body})")),
-            model: self.resolve_model(caller, &call.model, call.question.raw.as_deref().map(vendor_of))?,
+            model: self.resolve_model(
+                caller,
+                &call.model,
+                call.question.raw.as_deref().map(protocol_vendor),
+            )?,
             trace: call.trace,
             ..CALL_SPEC.clone()
         };
         spec.work.answer_tokens_max = limit.clamp(spec.work.answer_tokens_max, WorkSpec::ANSWER_TOKENS_MAX);
-        let users = call.question.raw.as_deref().map(end_users_of).unwrap_or_default();
+        let users = call
+            .question
+            .raw
+            .as_deref()
+            .map(end_user_names)
+            .unwrap_or_default();
         // Clients already sent user fields before jobs had end users, so ignore the fields during an upgrade
         // instead of failing the call.
         if let Some((user, aliases)) = users.split_first()
-            && self.parts.cluster.has_format(LABELS_FORMAT).await?
+            && self.parts.cluster.allows_format(LABELS_FORMAT).await?
         {
             spec.user = Some(user.clone());
             let aliases = aliases.iter().filter(|alias| *alias != user).zip(1..);
@@ -158,12 +167,12 @@ impl GatewayInner {
             .flatten()
             .filter(|provider| name.split_once('/').is_none_or(|(prefix, _)| prefix != provider))
             .map_or_else(|| name.clone(), |provider| format!("{provider}/{name}"));
-        let model = self.resolve_model(caller, &name, Some(vendor_of(request)));
+        let model = self.resolve_model(caller, &name, Some(protocol_vendor(request)));
         // The daemon may know a local server by a different address, for example from outside a container.
         let address = &request.delivery.addressee;
         let stays_local = |model: &ModelName| {
             is_local(address)
-                && model.provider() != vendor_of(request)
+                && model.provider() != protocol_vendor(request)
                 && !self.parts.models.would_disclose(address, model)
         };
         // Several providers may share the address, because a proxy can be configured as one provider per
@@ -197,7 +206,7 @@ impl GatewayInner {
                 "the agent addresses `{address:.100}`, which is not the address of exactly one provider: add it under `[models.providers]`, and name its model as PROVIDER/NAME"
             )
         };
-        let is_default = address == format!("api.{}.com", vendor_of(request));
+        let is_default = address == format!("api.{}.com", protocol_vendor(request));
         let mut matching = models.providers_at(address);
         if matching.len() > 1 {
             matching.retain(|name| request.delivery.model.starts_with(&format!("{name}/")));
@@ -219,7 +228,7 @@ impl GatewayInner {
         if !is_usable && is_local(address) {
             return Err(unknown());
         }
-        Ok((is_usable && provider != vendor_of(request)).then(|| provider.to_owned()))
+        Ok((is_usable && provider != protocol_vendor(request)).then(|| provider.to_owned()))
     }
 
     /// Resolves a model name, which `OpenAI` clients send without a provider. If several providers match, `preferred`
@@ -283,7 +292,7 @@ impl GatewayInner {
             };
             let message = format!(
                 "invalid model `{}`: expected {choices}",
-                display::shortened(name, 80)
+                display::shorten(name, 80)
             );
             UserError::new(&codes::MODEL_UNKNOWN, message)
         })
@@ -298,7 +307,7 @@ impl GatewayInner {
         deltas: DeltaSink,
     ) -> PendingReply {
         if let Some(claim) = self.parts.jobs.claim_call(job_id) {
-            return Box::pin(claim.make(question, deltas));
+            return Box::pin(claim.start(question, deltas));
         }
         Box::pin(async move {
             if let Some(node) = self.parts.jobs.remote_owner(job_id).await? {
@@ -326,7 +335,7 @@ impl GatewayInner {
         deltas: DeltaSink,
     ) -> Result<Option<AskReply>, UserError> {
         let claim = self.parts.jobs.claim_call(job_id);
-        let making = claim.map(|claim| claim.make(question, deltas));
+        let making = claim.map(|claim| claim.start(question, deltas));
         OptionFuture::from(making).await.transpose()
     }
 
@@ -356,7 +365,7 @@ impl GatewayInner {
                 match update? {
                     JobUpdate::Ended(end) if end.status == JobStatus::Succeeded => return Ok(()),
                     JobUpdate::Ended(end) if end.status != JobStatus::Running || end.problem.is_some() => {
-                        return Err(end.problem.clone().unwrap_or_else(|| error_of_call(&end.detail)));
+                        return Err(end.problem.clone().unwrap_or_else(|| call_error(&end.detail)));
                     }
                     _ => {}
                 }

@@ -48,7 +48,7 @@ pub(super) fn issuing_node(token: &str) -> Option<NodeId> {
     token.split_once('.')?.0.parse().ok()
 }
 
-fn owner_of(caller: &Caller) -> (String, TenantId) {
+fn lease_owner(caller: &Caller) -> (String, TenantId) {
     (caller_id(&caller.name).to_owned(), caller.acting_tenant())
 }
 
@@ -114,7 +114,7 @@ impl Leases {
     pub(super) fn grant(&self, caller: &Caller, role: &str, inbox: Arc<TaskInbox>) -> String {
         let token = format!("{}.{:032x}", self.node_id, crate::entropy::random());
         let lease = Lease {
-            owner: owner_of(caller),
+            owner: lease_owner(caller),
             role: role.to_owned(),
             inbox,
             messages: BTreeMap::new(),
@@ -131,7 +131,7 @@ impl Leases {
         token: &str,
         act: impl FnOnce(&mut Lease) -> Result<T, UserError>,
     ) -> Result<T, UserError> {
-        let owner = owner_of(caller);
+        let owner = lease_owner(caller);
         let mut all = self.lock();
         let lease = all.get_mut(token).filter(|lease| lease.owner == owner);
         act(lease.ok_or_else(|| lease_ended("this key holds no task with this token"))?)

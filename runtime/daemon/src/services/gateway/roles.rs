@@ -80,7 +80,7 @@ impl WorkerDirectory for GatewayInner {
         /// Maximum gap between two polls of a connected worker.
         const BETWEEN_POLLS: Duration = Duration::from_millis(100);
         Box::pin(async move {
-            let bundles = self.parts.bundles.in_use(&tenant).await?;
+            let bundles = self.parts.bundles.active_bundles(&tenant).await?;
             let declared = bundles.iter().filter(|bundle| bundle.version == DECLARED_VERSION);
             let of = |bundle: &Bundle| {
                 Some(WorkerRole {

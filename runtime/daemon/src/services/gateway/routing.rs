@@ -55,7 +55,7 @@ struct UndeliveredLeases(Vec<(String, JobId, Arc<TaskInbox>)>);
 
 impl Drop for UndeliveredLeases {
     fn drop(&mut self) {
-        self.0.iter().for_each(|(.., inbox)| inbox.withdraw());
+        self.0.iter().for_each(|(.., inbox)| inbox.close_if_unstarted());
     }
 }
 
@@ -80,7 +80,7 @@ impl GatewayInner {
                 return Ok(leased);
             }
             tokio::select! {
-                () = poll.woken() => {}
+                () = poll.wait_for_task() => {}
                 &() = self.stopping.wait() => {}
                 () = &mut deadline => return Ok(LeaseResponse::default()),
             }

@@ -14,13 +14,13 @@ use anthill_contracts::ports::control::{ControlRow, ControlSpace};
 use anthill_contracts::ports::erasure::{Erasure, ErasureReport, ErasureRequest, ErasureSubject};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::AuditEntry;
-use anthill_contracts::ports::store::Scrub;
+use anthill_contracts::ports::store::ScrubDepth;
 use anthill_signals::base::ErasureFilter;
 use serde_json::json;
 
 use super::Collector;
 use super::lessons::ErasureStep;
-use super::selection::{ErasureCandidate, ErasureSelection, tenant_of};
+use super::selection::{ErasureCandidate, ErasureSelection, subject_tenant};
 use crate::services::audit_log::AuditedRequest;
 use crate::services::conversations::erasure::StoredConversations;
 use crate::services::rows;
@@ -54,7 +54,10 @@ impl Collector {
         let asked = request.round;
         let collector = Arc::clone(self);
         let work = move || async move { Box::pin(collector.erase_with_report(&caller, &request)).await };
-        let outcome = self.erasures.outcome(key.to_string(), asked, work).await?;
+        let outcome = self
+            .erasures
+            .wait_for_outcome(key.to_string(), asked, work)
+            .await?;
         Ok(outcome.unwrap_or_else(|round| {
             Erasure {
                 round: Some(round),
@@ -77,7 +80,7 @@ impl Collector {
     ) -> Result<ErasureReport, UserError> {
         let _round = self.round_lock.lock().await;
         let control = &self.arguments.control;
-        let tenant = tenant_of(caller, &request.what);
+        let tenant = subject_tenant(caller, &request.what);
         let selection = self.select(caller, request).await?;
         let conversations = StoredConversations::find(
             Arc::clone(control) as _,
@@ -160,7 +163,7 @@ impl Collector {
             .filter_map(|job| job.conversation.as_ref())
             .collect();
         for (tenant, key) in conversations {
-            if erased.spares(tenant, key).await? {
+            if erased.is_spared(tenant, key).await? {
                 obstacles.push(format!("the conversation `{key}` has copies of its turns' text: run `anthill erase conversation` on it"));
             }
         }
@@ -214,7 +217,7 @@ impl Collector {
     ) -> Result<(), UserError> {
         let arguments = &self.arguments;
         let ids: BTreeSet<JobId> = selection.jobs.keys().copied().collect();
-        self.defer_for_absent(&selection.lesson_sources).await?;
+        self.defer_for_absent_nodes(&selection.lesson_sources).await?;
         // First remove the jobs that were only shown the erased lessons, because they cannot be found once
         // the lessons are gone.
         for (job_id, job) in selection
@@ -255,11 +258,11 @@ impl Collector {
         arguments.store.sweep().await?;
         self.resume_after_freeing().await;
         // Defer again, because a node may have left in the meantime.
-        self.defer_for_absent(&selection.lesson_sources).await?;
+        self.defer_for_absent_nodes(&selection.lesson_sources).await?;
         let clearing = async {
-            self.on_all_nodes(ErasureStep::Clear(tenant.cloned())).await?;
-            let of_jobs = arguments.store.scrub(Scrub::Full).await;
-            Ok::<_, UserError>(of_jobs.and(arguments.control.scrub(Scrub::Full).await)?)
+            self.run_on_all_nodes(ErasureStep::Clear(tenant.cloned())).await?;
+            let of_jobs = arguments.store.scrub(ScrubDepth::Full).await;
+            Ok::<_, UserError>(of_jobs.and(arguments.control.scrub(ScrubDepth::Full).await)?)
         };
         match clearing.await {
             Err(problem) if [&codes::STORE_BUSY, &codes::KNOWLEDGE_AWAY].contains(&problem.code) => {
@@ -290,7 +293,8 @@ impl Collector {
 
     async fn erase_lessons(&self, teachers: &ErasureFilter) -> Result<(), UserError> {
         let lessons = &self.arguments.knowledge_actor;
-        self.on_all_nodes(ErasureStep::Erase(teachers.clone())).await?;
+        self.run_on_all_nodes(ErasureStep::Erase(teachers.clone()))
+            .await?;
         lessons.catch_up().await?;
         Ok(lessons.erase_orphaned_tasks(teachers.clone()).await?)
     }
@@ -323,7 +327,7 @@ impl Collector {
     /// Removes the stored responses that mention these jobs or quote an erased lesson.
     pub(super) async fn remove_responses(&self, jobs: &BTreeSet<JobId>) -> Result<(), UserError> {
         let control = &*self.arguments.control;
-        let erased = self.arguments.knowledge_actor.erased().await?;
+        let erased = self.arguments.knowledge_actor.erased_signals().await?;
         let lessons: BTreeSet<SignalId> = erased.into_iter().map(|(id, _)| id).collect();
         for row in rows::all(control, ControlSpace::Answers).await? {
             let text = String::from_utf8_lossy(&row.value);

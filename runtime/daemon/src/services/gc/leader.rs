@@ -22,11 +22,11 @@ use tracing::warn;
 use super::Collector;
 use super::lessons::{ErasureStep, ErasureStepResult};
 
-const COLLECT: &str = "gc";
-const COLLECTED: &str = "collected";
-const KEEP: &str = "keep";
-const ERASE: &str = "erase";
-const STEP: &str = "erasure step";
+const COLLECT_TOPIC: &str = "gc";
+const COLLECTED_TOPIC: &str = "collected";
+const KEEP_TOPIC: &str = "keep";
+const ERASE_TOPIC: &str = "erase";
+const STEP_TOPIC: &str = "erasure step";
 
 /// The time that the leader waits for the other nodes to clean up. They continue after the timeout.
 const PEERS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,20 +39,23 @@ impl Collector {
             return;
         }
         let collector = Arc::clone(self);
-        cluster.serve(COLLECT, move |(caller, request): (Caller, CollectionRequest)| {
-            let collector = Arc::clone(&collector);
-            Box::pin(async move {
-                collector.ensure_leader()?;
-                collector.collect_in_round(&caller, request).await
-            })
-        });
+        cluster.serve(
+            COLLECT_TOPIC,
+            move |(caller, request): (Caller, CollectionRequest)| {
+                let collector = Arc::clone(&collector);
+                Box::pin(async move {
+                    collector.ensure_leader()?;
+                    collector.collect_in_round(&caller, request).await
+                })
+            },
+        );
         let collector = Arc::clone(self);
-        cluster.serve(COLLECTED, move |(): ()| {
+        cluster.serve(COLLECTED_TOPIC, move |(): ()| {
             let collector = Arc::clone(&collector);
             Box::pin(async move { collector.collect_local().await })
         });
         let collector = Arc::clone(self);
-        cluster.serve(ERASE, move |(caller, request): (Caller, ErasureRequest)| {
+        cluster.serve(ERASE_TOPIC, move |(caller, request): (Caller, ErasureRequest)| {
             let collector = Arc::clone(&collector);
             Box::pin(async move {
                 collector.ensure_leader()?;
@@ -60,18 +63,21 @@ impl Collector {
             })
         });
         let collector = Arc::clone(self);
-        cluster.serve(STEP, move |step: ErasureStep| {
+        cluster.serve(STEP_TOPIC, move |step: ErasureStep| {
             let collector = Arc::clone(&collector);
             Box::pin(async move { collector.run_step(step).await })
         });
         let collector = Arc::clone(self);
-        cluster.serve(KEEP, move |(caller, job_id, is_kept): (Caller, JobId, bool)| {
-            let collector = Arc::clone(&collector);
-            Box::pin(async move {
-                collector.ensure_leader()?;
-                collector.keep(&caller, job_id, is_kept).await
-            })
-        });
+        cluster.serve(
+            KEEP_TOPIC,
+            move |(caller, job_id, is_kept): (Caller, JobId, bool)| {
+                let collector = Arc::clone(&collector);
+                Box::pin(async move {
+                    collector.ensure_leader()?;
+                    collector.set_keep_marker(&caller, job_id, is_kept).await
+                })
+            },
+        );
     }
 
     /// Runs a collection on the leader for `caller`.
@@ -83,7 +89,7 @@ impl Collector {
         if self.arguments.cluster.is_leader() {
             return self.collect_in_round(caller, request).await;
         }
-        self.forward(COLLECT, &(caller, request)).await
+        self.forward(COLLECT_TOPIC, &(caller, request)).await
     }
 
     /// Sets or releases a job's keep marker on the leader.
@@ -94,9 +100,9 @@ impl Collector {
         is_kept: bool,
     ) -> Result<(), UserError> {
         if self.arguments.cluster.is_leader() {
-            return self.keep(caller, job_id, is_kept).await;
+            return self.set_keep_marker(caller, job_id, is_kept).await;
         }
-        self.forward(KEEP, &(caller, job_id, is_kept)).await
+        self.forward(KEEP_TOPIC, &(caller, job_id, is_kept)).await
     }
 
     /// Runs an erasure on the leader.
@@ -110,17 +116,18 @@ impl Collector {
         if cluster.is_leader() {
             return self.erase_in_round(caller.clone(), request).await;
         }
-        self.forward(ERASE, &(caller, request)).await
+        self.forward(ERASE_TOPIC, &(caller, request)).await
     }
 
     /// Runs an erasure step on every live node, and merges the results.
-    pub(super) async fn on_all_nodes(&self, step: ErasureStep) -> Result<ErasureStepResult, UserError> {
+    pub(super) async fn run_on_all_nodes(&self, step: ErasureStep) -> Result<ErasureStepResult, UserError> {
         let cluster = &self.arguments.cluster;
         let cards = cluster.cards();
         let peers = cards.keys().filter(|node_id| **node_id != cluster.node_id());
-        let replies =
-            join_all(peers.map(|node_id| cluster.request::<_, ErasureStepResult>(*node_id, STEP, &step)))
-                .await;
+        let replies = join_all(
+            peers.map(|node_id| cluster.request::<_, ErasureStepResult>(*node_id, STEP_TOPIC, &step)),
+        )
+        .await;
         let mut found = self.run_step(step).await?;
         for reply in replies {
             let ErasureStepResult {
@@ -141,7 +148,7 @@ impl Collector {
         let cards = self.arguments.cluster.cards();
         let peers = cards.iter().filter(|(node_id, _)| **node_id != cluster.node_id());
         let asking = peers.map(|(node_id, card)| async move {
-            if let Err(problem) = cluster.request::<_, ()>(*node_id, COLLECTED, &()).await {
+            if let Err(problem) = cluster.request::<_, ()>(*node_id, COLLECTED_TOPIC, &()).await {
                 warn!(node = card.name, %problem, "a node could not collect its own garbage");
             }
         });

@@ -13,9 +13,9 @@ use anthill_contracts::job::event::{Frame, LABELS_FORMAT};
 use anthill_contracts::ports::control::ControlSpace;
 use anthill_contracts::ports::erasure::ErasureSubject;
 use anthill_contracts::ports::knowledge::KnowledgeBatch;
-use anthill_contracts::ports::store::Scrub;
+use anthill_contracts::ports::store::ScrubDepth;
 use anthill_contracts::stored;
-use anthill_signals::base::{ErasedSignals, ErasureFilter, TaskErasures};
+use anthill_signals::base::{ErasedSignals, ErasureFilter, TaskErasureMarkers};
 use serde::{Deserialize, Serialize};
 use tracing::{debug, warn};
 
@@ -65,10 +65,10 @@ impl Collector {
         lessons.catch_up().await?;
         let mut found = ErasureStepResult::default();
         match step {
-            ErasureStep::Teachers => found.jobs = lessons.teachers().await?,
+            ErasureStep::Teachers => found.jobs = lessons.source_jobs().await?,
             ErasureStep::Survey(teachers) => {
-                found.recalls = lessons.recalls(teachers.tenant.as_ref()).await?;
-                found.lessons = lessons.taught_by(teachers).await?;
+                found.recalls = lessons.external_recall_jobs(teachers.tenant.as_ref()).await?;
+                found.lessons = lessons.erasable_signals(teachers).await?;
                 if !found.lessons.is_empty() {
                     let signals: Vec<_> = found.lessons.iter().copied().collect();
                     let exposed =
@@ -78,7 +78,7 @@ impl Collector {
             }
             ErasureStep::Erase(teachers) => {
                 // Clear the receipts first, so that their recalls cannot produce more lessons.
-                lessons.clear_receipts(Some(&teachers)).await?;
+                lessons.scrub_receipts(Some(&teachers)).await?;
                 lessons.erase(teachers).await?;
             }
             ErasureStep::Clear(tenant) => {
@@ -88,7 +88,7 @@ impl Collector {
                     self.collect_programs(false).await?;
                 }
                 self.collect_receipts(&BTreeSet::new(), false).await?;
-                self.clear_knowledge(tenant.as_ref(), Scrub::Full).await?;
+                self.clear_knowledge(tenant.as_ref(), ScrubDepth::Full).await?;
             }
         }
         Ok(found)
@@ -98,7 +98,7 @@ impl Collector {
     pub(super) async fn clear_knowledge(
         &self,
         tenant: Option<&TenantId>,
-        depth: Scrub,
+        depth: ScrubDepth,
     ) -> Result<(), UserError> {
         let all = tenant.map(|tenant| ErasureFilter {
             tenant: Some(tenant.clone()),
@@ -107,7 +107,7 @@ impl Collector {
         });
         self.arguments
             .knowledge_actor
-            .clear_receipts(all.as_ref())
+            .scrub_receipts(all.as_ref())
             .await?;
         let batch = KnowledgeBatch {
             scrub: Some(depth),
@@ -120,14 +120,19 @@ impl Collector {
     /// until the future is dropped.
     pub(crate) async fn follow_erasures(self: Arc<Self>) {
         let mut cleared = ErasedSignals::new();
-        let mut cleared_tasks = TaskErasures::new();
+        let mut cleared_tasks = TaskErasureMarkers::new();
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             // The leader may have deferred an erasure before it noticed that this node had started.
             if let Err(problem) = self.apply_missed_erasures().await {
                 debug!(%problem, "cannot apply missed erasures; retrying");
             }
-            let erased = self.arguments.knowledge_actor.erased().await.unwrap_or_default();
+            let erased = self
+                .arguments
+                .knowledge_actor
+                .erased_signals()
+                .await
+                .unwrap_or_default();
             let tasks = self
                 .arguments
                 .knowledge_actor
@@ -135,7 +140,7 @@ impl Collector {
                 .await
                 .unwrap_or_default();
             if !erased.is_subset(&cleared) || !tasks.is_subset(&cleared_tasks) {
-                match self.clear_knowledge(None, Scrub::Routine).await {
+                match self.clear_knowledge(None, ScrubDepth::Routine).await {
                     Ok(()) => (cleared, cleared_tasks) = (erased, tasks),
                     Err(problem) => warn!(%problem, "cannot clear the receipts of erased lessons; retrying"),
                 }
@@ -145,11 +150,11 @@ impl Collector {
 
     /// Returns the jobs that produced lessons, and removes the rows of collected jobs whose lessons are gone.
     async fn lesson_sources(&self) -> Result<BTreeSet<JobId>, UserError> {
-        if !self.arguments.cluster.has_format(LABELS_FORMAT).await? {
-            return Ok(self.arguments.knowledge_actor.teachers().await?);
+        if !self.arguments.cluster.allows_format(LABELS_FORMAT).await? {
+            return Ok(self.arguments.knowledge_actor.source_jobs().await?);
         }
         let control = &*self.arguments.control;
-        let teachers = self.on_all_nodes(ErasureStep::Teachers).await?.jobs;
+        let teachers = self.run_on_all_nodes(ErasureStep::Teachers).await?.jobs;
         self.collect_links(&teachers).await?;
         for row in rows::all(control, SPACE).await? {
             if row.name.parse().is_ok_and(|job_id| !teachers.contains(&job_id)) {
@@ -204,8 +209,8 @@ impl Collector {
             .chain(conversation)
             .chain(origins.iter().copied().map(ErasureSubject::Job))
             .map(|subject| subject_tag(&spec.tenant, &subject));
-        let uploads =
-            inputs::uploads_of(spec).map(|key| subject_tag(&key.tenant, &ErasureSubject::Upload(key.digest)));
+        let uploads = inputs::job_uploads(spec)
+            .map(|key| subject_tag(&key.tenant, &ErasureSubject::Upload(key.digest)));
         let marks: Vec<String> = own.chain(uploads).collect();
         if !marks.is_empty() {
             rows::save(&*self.arguments.control, SPACE, &job_id.to_string(), 0, &marks).await?;

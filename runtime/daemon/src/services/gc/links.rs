@@ -93,7 +93,7 @@ impl ProvenanceLink {
 }
 
 /// Extracts the receipt from the ID of a recorded model endpoint response.
-pub(crate) fn receipt_in(reply: &Blob) -> Option<ReceiptId> {
+pub(crate) fn receipt_from_reply(reply: &Blob) -> Option<ReceiptId> {
     let reply: ModelReply = serde_json::from_slice(reply.bytes()).ok()?;
     let body: serde_json::Value = serde_json::from_str(&reply.raw?.body).ok()?;
     Some(body["id"].as_str()?.parse::<ReceiptToken>().ok()?.id)
@@ -132,7 +132,10 @@ impl Collector {
                 let Some(step) = store.steps(job_id).await?.pop() else {
                     return Ok(None);
                 };
-                store.blob(step.answer).await.map(|reply| receipt_in(&reply))
+                store
+                    .blob(step.answer)
+                    .await
+                    .map(|reply| receipt_from_reply(&reply))
             };
             match reading.await {
                 Err(StoreError::Corrupt { .. }) => {}

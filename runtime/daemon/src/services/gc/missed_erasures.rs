@@ -49,7 +49,7 @@ impl Collector {
     }
 
     /// Stores an erasure for each absent node to apply later.
-    pub(super) async fn defer_for_absent(&self, teachers: &ErasureFilter) -> Result<(), UserError> {
+    pub(super) async fn defer_for_absent_nodes(&self, teachers: &ErasureFilter) -> Result<(), UserError> {
         // A tenant's erasure covers only data up to now, because the tenant may be in use again when the node
         // returns.
         let until = teachers.jobs.is_none().then(|| self.arguments.clock.now().0);
@@ -79,7 +79,8 @@ impl Collector {
         }
         let control = &*self.arguments.control;
         let missed =
-            rows::in_pages(control, SPACE, &prefix(self.arguments.knowledge_actor.node()), 4).await?;
+            rows::with_prefix_paged(control, SPACE, &prefix(self.arguments.knowledge_actor.node()), 4)
+                .await?;
         if missed.is_empty() {
             return Ok(());
         }

@@ -56,7 +56,7 @@ impl<K: Ord, T: Clone + Send + Sync + 'static> BackgroundRounds<K, T> {
 
     /// Waits a limited time for the outcome of the last round for `key`, if that has the number `asked` or is
     /// in progress. Otherwise first starts a new round that runs `work`.
-    pub(super) async fn outcome<C>(
+    pub(super) async fn wait_for_outcome<C>(
         &self,
         key: K,
         asked: Option<u64>,

@@ -17,7 +17,7 @@ use super::lessons::{ErasureStep, ErasureStepResult};
 use super::links::ProvenanceLink;
 use super::{Collector, PAGE_ROWS};
 use crate::bundles::LESSONS;
-use crate::services::call_spec::{USER_ALIAS, stored_user};
+use crate::services::call_spec::{USER_ALIAS, stored_user_name};
 use crate::services::files::inputs;
 
 /// The facts about a job that an erasure needs.
@@ -52,7 +52,7 @@ pub(super) struct ErasureSelection {
 }
 
 /// Returns the tenant that `subject` names, or else the caller's acting tenant.
-pub(super) fn tenant_of(caller: &Caller, subject: &ErasureSubject) -> TenantId {
+pub(super) fn subject_tenant(caller: &Caller, subject: &ErasureSubject) -> TenantId {
     match subject {
         ErasureSubject::Tenant(tenant) => tenant.clone(),
         _ => caller.acting_tenant(),
@@ -64,16 +64,20 @@ fn belongs_to_user(row: &JobRow, user: &str) -> bool {
         .labels
         .iter()
         .filter(|(name, _)| row.job_id.is_call() && name.starts_with(USER_ALIAS));
-    let stored = stored_user(user);
+    let stored = stored_user_name(user);
     row.user
         .iter()
         .chain(aliases.map(|(_, alias)| alias))
         .any(|name| *name == stored)
 }
 
-fn candidate(row: &JobRow, caller: &Caller, subject: &ErasureSubject) -> Result<ErasureCandidate, UserError> {
+fn erasure_candidate(
+    row: &JobRow,
+    caller: &Caller,
+    subject: &ErasureSubject,
+) -> Result<ErasureCandidate, UserError> {
     let fork = row.provenance.as_ref().and_then(|provenance| provenance.fork);
-    let is_own = row.tenant == tenant_of(caller, subject);
+    let is_own = row.tenant == subject_tenant(caller, subject);
     let is_named = match subject {
         ErasureSubject::Job(job_id) => row.job_id == *job_id && caller.sees(&row.tenant),
         ErasureSubject::Conversation(key) => is_own && row.conversation.as_ref() == Some(key),
@@ -168,7 +172,7 @@ impl Collector {
         request: &ErasureRequest,
     ) -> Result<ErasureSelection, UserError> {
         let subject = &request.what;
-        let tenant = tenant_of(caller, subject);
+        let tenant = subject_tenant(caller, subject);
         let mut all = self.candidates(caller, subject).await?;
         let mut links = ProvenanceLink::all(&*self.arguments.control).await?;
         links.retain(|link| caller.sees(&link.tenant));
@@ -189,7 +193,7 @@ impl Collector {
             jobs: mut shown_to,
             mut recalls,
         } = self
-            .on_all_nodes(ErasureStep::Survey(lesson_sources.clone()))
+            .run_on_all_nodes(ErasureStep::Survey(lesson_sources.clone()))
             .await?;
         let calls: Vec<_> = links
             .iter()
@@ -296,7 +300,7 @@ impl Collector {
         let upload = named_upload(tenant, subject);
         for (job_id, job) in all {
             let has_read = match &upload {
-                Some(key) if job.is_visible => self.uploads_of(*job_id).await?.contains(key),
+                Some(key) if job.is_visible => self.job_uploads(*job_id).await?.contains(key),
                 _ => false,
             };
             chosen.extend((job.is_named || has_read).then_some(*job_id));
@@ -352,8 +356,8 @@ impl Collector {
                     .spec()
                     .filter(|spec| spec.tenant == *tenant || chosen.contains_key(job_id))
                 && let Some(rows) = &spec.rows
-                && PromptVersion::in_events(&first.events) == PromptVersion::V1
-                && inputs::upload_of_table(spec).is_none()
+                && PromptVersion::from_events(&first.events) == PromptVersion::V1
+                && inputs::table_upload(spec).is_none()
             {
                 warnings.push(format!(
                     "{job_id} does not record where its table `{}` came from: {remedy}",
@@ -396,7 +400,7 @@ impl Collector {
                 let may_be_named = match subject {
                     ErasureSubject::Job(job_id) => row.job_id == *job_id,
                     ErasureSubject::Tenant(_) => false,
-                    _ => row.tenant == tenant_of(caller, subject) && !row.job_id.is_call(),
+                    _ => row.tenant == subject_tenant(caller, subject) && !row.job_id.is_call(),
                 };
                 // In a cluster, a row written by the previous version lacks `user` and `conversation`, so
                 // read them from the journal.
@@ -408,7 +412,7 @@ impl Collector {
                     row.user = context.and_then(|context| context.user.clone());
                     row.conversation = context.map(|context| context.key.clone());
                 }
-                all.insert(row.job_id, candidate(&row, caller, subject)?);
+                all.insert(row.job_id, erasure_candidate(&row, caller, subject)?);
             }
         }
     }
@@ -421,9 +425,9 @@ impl Collector {
         }
     }
 
-    pub(super) async fn uploads_of(&self, job_id: JobId) -> Result<Vec<FileKey>, StoreError> {
+    pub(super) async fn job_uploads(&self, job_id: JobId) -> Result<Vec<FileKey>, StoreError> {
         let spec = self.arguments.store.spec(job_id).await?;
-        Ok(spec.iter().flat_map(|spec| inputs::uploads_of(spec)).collect())
+        Ok(spec.iter().flat_map(|spec| inputs::job_uploads(spec)).collect())
     }
 
     /// Returns the uploads that are read by the `chosen` jobs and by none of the `others`.
@@ -434,13 +438,13 @@ impl Collector {
     ) -> Result<BTreeSet<FileKey>, UserError> {
         let mut uploads = BTreeSet::new();
         for job_id in chosen.keys() {
-            uploads.extend(self.uploads_of(*job_id).await?);
+            uploads.extend(self.job_uploads(*job_id).await?);
         }
         for job_id in others.keys().filter(|job_id| !job_id.is_call()) {
             if uploads.is_empty() {
                 break;
             }
-            for key in self.uploads_of(*job_id).await? {
+            for key in self.job_uploads(*job_id).await? {
                 uploads.remove(&key);
             }
         }

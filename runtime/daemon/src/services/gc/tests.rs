@@ -60,7 +60,7 @@ async fn a_round_loads_only_removable_jobs() {
     config.data.dir = folder.path().to_owned();
     let tenants = "brief.keep = '1s'\nfull.jobs_bytes_max = 1\nroomy.jobs_bytes_max = 1000000";
     config.serve.tenants = toml::from_str(tenants).expect("valid settings");
-    let checked = offline(&config, async |collector| {
+    let checked = with_offline_collector(&config, async |collector| {
         let mut surpluses = Surpluses::new();
         collector.find_surpluses(&mut surpluses).await?;
         let ended = collector
@@ -122,17 +122,17 @@ async fn old_data_is_removed_unless_pinned_or_needed() {
 
     let mut config = Config::default();
     config.data.dir = dir;
-    let rounds = offline(&config, async |collector| {
+    let rounds = with_offline_collector(&config, async |collector| {
         let owner = Caller::owner();
-        collector.keep(&owner, ended, true).await?;
+        collector.set_keep_marker(&owner, ended, true).await?;
         let operator = Caller::owner().of_tenant(TenantId::default());
         let operator = operator.expect("the owner sees it");
         for is_kept in [true, false] {
-            let kept = collector.keep(&operator, ended, is_kept).await;
+            let kept = collector.set_keep_marker(&operator, ended, is_kept).await;
             assert_eq!(kept.is_ok(), is_kept, "only who has kept it for all lets it go");
         }
         let kept = collector.collect(true).await?;
-        collector.keep(&owner, ended, false).await?;
+        collector.set_keep_marker(&owner, ended, false).await?;
         let expected = collector.collect(true).await?;
         let removed = collector.collect(false).await?;
         Ok([kept, expected, removed, collector.collect(false).await?])
@@ -158,7 +158,7 @@ async fn a_job_with_an_effect_in_doubt_is_never_removed() {
     drop(store_with(folder.path(), journals).await);
     let mut config = Config::default();
     config.data.dir = folder.path().to_owned();
-    let left = offline(&config, async |collector| {
+    let left = with_offline_collector(&config, async |collector| {
         collector.collect(false).await?;
         jobs_left(collector).await
     });
@@ -199,7 +199,7 @@ async fn partial_jobs_are_removed_only_with_a_retention_period() {
         (Some(Millis(1)), 3..5),
     ] {
         config.serve.keep.partial = partial;
-        let left = offline(&config, async |collector| {
+        let left = with_offline_collector(&config, async |collector| {
             collector.collect(false).await?;
             jobs_left(collector).await
         });
@@ -226,7 +226,7 @@ async fn a_job_keeps_and_finds_its_upload_after_the_data_has_moved() {
 
     let mut config = Config::default();
     config.data.dir = folder.path().to_owned();
-    let collected = offline(&config, async |collector| collector.collect(false).await).await;
+    let collected = with_offline_collector(&config, async |collector| collector.collect(false).await).await;
     assert_eq!(collected.map(|collection| collection.uploads), Ok(0));
     let JobEvent::JobSubmitted { spec } = event else {
         panic!("expected a submission");

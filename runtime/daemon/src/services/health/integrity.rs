@@ -70,7 +70,7 @@ struct IntegritySchedule {
 
 impl IntegritySchedule {
     /// Returns the last stage of the check that is due, if any.
-    fn due(&self, now: Duration) -> Option<CheckStage> {
+    fn due_stage(&self, now: Duration) -> Option<CheckStage> {
         let pause = if self.is_suspect {
             SUSPECT_PAUSE
         } else {
@@ -109,7 +109,7 @@ pub(super) async fn watch(vitals: Vitals, store: Arc<SqliteStore>) {
     loop {
         sleep(POLL_INTERVAL).await;
         watcher.schedule.is_suspect |= watcher.store.take_suspicion() || watcher.damage.is_some();
-        if let Some(last) = watcher.schedule.due(watcher.vitals.clock.mono()) {
+        if let Some(last) = watcher.schedule.due_stage(watcher.vitals.clock.mono()) {
             watcher.check(last).await;
         }
     }
@@ -175,7 +175,7 @@ impl IntegrityWatcher {
         });
         let rebuilding = self.store.has_damaged_views().then(|| REBUILDING.to_owned());
         self.vitals
-            .report(ReadinessCondition::Store, damaged.or(rebuilding));
+            .report_condition(ReadinessCondition::Store, damaged.or(rebuilding));
     }
 }
 

@@ -55,14 +55,14 @@ fn stalled_main_loop_is_reported_until_it_ticks() {
     let turn = || runtime.block_on(async { time::sleep(2 * TICK_INTERVAL).await });
     turn();
     clock.pass(TICK_AGE_MAX);
-    assert_eq!(vitals.stall(), None, "it may be busy");
+    assert_eq!(vitals.stall_reason(), None, "it may be busy");
     clock.pass(TICK_INTERVAL);
     assert_eq!(
-        vitals.stall().as_deref(),
+        vitals.stall_reason().as_deref(),
         Some("the main loop has been stalled for 11 s")
     );
     turn();
-    assert_eq!(vitals.stall(), None);
+    assert_eq!(vitals.stall_reason(), None);
 }
 
 #[test]
@@ -75,13 +75,13 @@ fn lifecycle_changes_show_in_health_immediately() {
         assert_eq!((health.up_ms, health.jobs), (1000, 0));
     };
     check(&["the daemon is starting"]);
-    vitals.opened();
+    vitals.set_running();
     check(&[]);
     vitals.set_not_ready("the disk is full".to_owned());
     check(&["the disk is full"]);
-    vitals.opened();
+    vitals.set_running();
     check(&[]);
-    vitals.draining();
+    vitals.set_stopping();
     check(&["the daemon is stopping"]);
 }
 
@@ -89,7 +89,7 @@ fn lifecycle_changes_show_in_health_immediately() {
 async fn a_failing_component_is_reported_with_its_reason() {
     let (clock, vitals) = watched();
     vitals.reset_probes(&[ProbedComponent::Disk]);
-    vitals.opened();
+    vitals.set_running();
     assert_eq!(vitals.unready_reasons(), ["no durable write has succeeded yet"]);
 
     // It works once, and then not any more, until it does again.

@@ -161,13 +161,13 @@ impl NameCheckedHolds {
         let mut seen = BTreeSet::new();
         for job in self.jobs.list(filter).await? {
             if job.row.bundle.is_some() && seen.insert((job.row.tenant, job.row.bundle)) {
-                found.extend(self.bundle_of(job.row.job_id).await);
+                found.extend(self.job_bundle(job.row.job_id).await);
             }
         }
         Ok(found)
     }
 
-    async fn bundle_of(&self, job_id: JobId) -> Option<Bundle> {
+    async fn job_bundle(&self, job_id: JobId) -> Option<Bundle> {
         let spec = self.jobs.spec(job_id).await.ok()??;
         let BundleRef::Kept { address, .. } = spec.bundle.as_ref()? else {
             return None;

@@ -17,11 +17,11 @@ use crate::config::Config;
 use crate::services::rows;
 
 /// The row of [`ControlSpace::Settings`] with the time of the last restore.
-const RESTORED: &str = "restored";
+const RESTORED_ROW: &str = "restored";
 
 /// Returns when the data was last restored.
 pub(crate) async fn restored_at(control: &dyn ControlStore) -> Result<Option<Timestamp>, StoreError> {
-    Ok(rows::load(control, ControlSpace::Settings, RESTORED).await?.1)
+    Ok(rows::load(control, ControlSpace::Settings, RESTORED_ROW).await?.1)
 }
 
 /// Records that the configured database or data directory was just restored, and places holds on its writes and
@@ -41,7 +41,15 @@ async fn place_restore_holds(control: &dyn ControlStore, now: Timestamp) -> Resu
         Ok::<_, StoreError>(row.map_or(0, |row| row.version))
     };
     let space = ControlSpace::Settings;
-    while !rows::save(control, space, RESTORED, version(space, RESTORED).await?, &now).await? {}
+    while !rows::save(
+        control,
+        space,
+        RESTORED_ROW,
+        version(space, RESTORED_ROW).await?,
+        &now,
+    )
+    .await?
+    {}
     // Remove the schedules' rows, so that they do not catch up on missed times.
     for row in rows::all(control, ControlSpace::Schedules).await? {
         control

@@ -112,10 +112,10 @@ fn decode_hold(row: &ControlRow) -> Result<Option<(Hold, Option<u128>)>, StoreEr
         Err(error) => error,
     };
     warn!(hold = row.name, %error, "the record of a hold is damaged");
-    Ok(hold_by_name(row).map(|hold| (hold, None)))
+    Ok(hold_from_row_name(row).map(|hold| (hold, None)))
 }
 
-fn hold_by_name(row: &ControlRow) -> Option<Hold> {
+fn hold_from_row_name(row: &ControlRow) -> Option<Hold> {
     let (tenant, scope) = row.name.split_once('/')?;
     let tenant = Some(tenant).filter(|tenant| !tenant.is_empty());
     Some(Hold {

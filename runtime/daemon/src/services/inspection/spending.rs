@@ -47,7 +47,7 @@ pub(super) async fn read(
             if job.spending.is_none() && !job.spent.model_usage().is_zero() {
                 old_rows += 1;
                 if old_rows <= OLD_ROWS_MAX {
-                    job.spending = from_journal(store, job.job_id).await?;
+                    job.spending = spending_from_journal(store, job.job_id).await?;
                 }
             }
             for spent in job
@@ -82,12 +82,15 @@ pub(super) async fn read(
     })
 }
 
-async fn from_journal(store: &dyn Store, job_id: JobId) -> Result<Option<Vec<DailySpending>>, StoreError> {
+async fn spending_from_journal(
+    store: &dyn Store,
+    job_id: JobId,
+) -> Result<Option<Vec<DailySpending>>, StoreError> {
     let mut fold = JobFold::new(job_id);
     loop {
         let frames = store.frames(job_id, fold.seq() + 1, 512).await?;
         if frames.is_empty() {
-            return Ok(fold.job().and_then(|job| job.spending));
+            return Ok(fold.job_row().and_then(|job| job.spending));
         }
         for frame in frames {
             fold.apply(frame, &mut ProjectionDelta::default());

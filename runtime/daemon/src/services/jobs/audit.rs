@@ -77,13 +77,13 @@ struct AuditBatch {
 }
 
 /// Returns one page of the tool calls of the caller's jobs.
-pub(super) async fn page(scope: &TenantScope, query: CallAuditQuery) -> Result<CallAudit, UserError> {
+pub(super) async fn read_page(scope: &TenantScope, query: CallAuditQuery) -> Result<CallAudit, UserError> {
     require_role(scope.caller(), CallerRole::Operator)?;
     let start = query.after.as_deref().map(AuditCursor::parse).transpose()?;
     let (jobs, beyond) = jobs_from(scope, start).await?;
     let mut rows = Vec::new();
     let mut work = 0;
-    for job in jobs.iter().filter(|job| overlaps(&query, job)) {
+    for job in jobs.iter().filter(|job| overlaps_period(&query, job)) {
         let resumed = start.filter(|start| start.job_id == job.job_id);
         let mut next = resumed.or(Some(AuditCursor::start_of(job.job_id)));
         let first = rows.len();
@@ -141,7 +141,7 @@ async fn jobs_from(
     Ok((jobs, beyond.map(|job| job.job_id)))
 }
 
-fn overlaps(query: &CallAuditQuery, job: &JobRow) -> bool {
+fn overlaps_period(query: &CallAuditQuery, job: &JobRow) -> bool {
     query.since.is_none_or(|since| job.updated_at >= since)
         && query.until.is_none_or(|until| job.submitted_at < until)
 }

@@ -9,7 +9,7 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::rows::{
     BatchResults, OutputField, RowLayout, RowPlacement, RowResult, StoredTable,
 };
-use anthill_contracts::job::table::{TableCell, TableRow, invalid};
+use anthill_contracts::job::table::{TableCell, TableRow, invalid_table};
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::store::{ALL_ROWS, TaskRow};
 use serde_json::Value;
@@ -26,11 +26,11 @@ pub(super) async fn results(
     let (rows, table) = spec
         .as_ref()
         .and_then(|spec| spec.rows.as_ref().zip(spec.table()))
-        .ok_or_else(|| invalid(format!("{job_id} was not submitted with `rows`")))?;
+        .ok_or_else(|| invalid_table(format!("{job_id} was not submitted with `rows`")))?;
     let (body, _) = table
         .batches
         .get(batch)
-        .ok_or_else(|| invalid(format!("{job_id} has no batch {batch}")))?;
+        .ok_or_else(|| invalid_table(format!("{job_id} has no batch {batch}")))?;
     let layout = table.layout.clone();
     let is_cancelled = job.row().await?.status.is_terminal();
     let mut tasks = HashMap::new();

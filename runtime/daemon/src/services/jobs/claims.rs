@@ -51,7 +51,7 @@ impl ClaimLoop {
             limited_tenants: BTreeSet::new(),
             trial_slot: Arc::new(Semaphore::new(1)),
             cluster_state: ClaimClusterState::default(),
-            hour: pacing::hour(shared.clock.now()),
+            hour: pacing::hours_since_epoch(shared.clock.now()),
             runs: JoinSet::new(),
             shared,
         }
@@ -60,7 +60,7 @@ impl ClaimLoop {
     /// Claims and runs due jobs until the node has stopped.
     pub(super) async fn run(mut self) {
         let shared = Arc::clone(&self.shared);
-        let mut polls = shared.cluster.polls();
+        let mut polls = shared.cluster.subscribe_to_polls();
         while !shared.node.has_ended() {
             while self.runs.try_join_next().is_some() {}
             if let Err(problem) = self.run_once().await {
@@ -78,7 +78,7 @@ impl ClaimLoop {
         let shared = Arc::clone(&self.shared);
         let cluster = &shared.cluster;
         let now = shared.clock.now();
-        let hour = pacing::hour(now);
+        let hour = pacing::hours_since_epoch(now);
         if (!cluster.is_shared() || cluster.is_leader()) && std::mem::replace(&mut self.hour, hour) != hour {
             self.runs.spawn(wakeup::wake_held(Arc::clone(&shared)));
         }
@@ -96,14 +96,14 @@ impl ClaimLoop {
             return Ok(());
         }
         cluster.report_jobs(shared.slots.in_use() as u64);
-        let polled = Arc::clone(&cluster.polls().borrow());
+        let polled = Arc::clone(&cluster.subscribe_to_polls().borrow());
         self.cluster_state.nodes = polled.nodes.len();
         self.cluster_state.nodes_max = self.cluster_state.nodes_max.max(self.cluster_state.nodes);
         if !cluster.is_lease_valid() {
             return Ok(());
         }
         if polled.next_wake.is_none_or(|at| at > now) {
-            metrics::jobs_unclaimed(0);
+            metrics::set_jobs_unclaimed(0);
             self.pacer.reset();
             return Ok(());
         }
@@ -120,7 +120,7 @@ impl ClaimLoop {
         let coordinator = shared.cluster.coordinator();
         let unclaimed = coordinator.unclaimed(shared.clock.now()).await?;
         let queued = shared.queued_at_limit().await?;
-        metrics::jobs_unclaimed(unclaimed.values().sum::<u64>().saturating_sub(queued));
+        metrics::set_jobs_unclaimed(unclaimed.values().sum::<u64>().saturating_sub(queued));
         let mut needs: Resources = unclaimed.keys().flatten().cloned().collect();
         needs.remove(TRIAL);
         let mut offers = &needs - &shared.unmet_needs(&needs).await?;
@@ -159,12 +159,12 @@ impl ClaimLoop {
             jobs_max: most.min(free),
             tenant_jobs_max: self.tenant_limits(pool),
         };
-        let mut rows = shared.cluster.patient().claim(claim.clone()).await?;
+        let mut rows = shared.cluster.retrying_coordinator().claim(claim.clone()).await?;
         if rows.iter().any(is_new_suspect) {
             // Claim the remaining due jobs too: only a node that has all of them can see whether there are
             // other suspects.
             let jobs_max = free.saturating_sub(rows.len());
-            let rest = shared.cluster.patient().claim(JobClaimRequest {
+            let rest = shared.cluster.retrying_coordinator().claim(JobClaimRequest {
                 jobs_max,
                 ..claim.clone()
             });
@@ -216,7 +216,7 @@ impl ClaimLoop {
     /// Counts the suspects that have an owner.
     async fn count_suspects(&self) -> Result<usize, UserError> {
         let mut count = 0;
-        let owned = self.shared.cluster.patient().owned().await?;
+        let owned = self.shared.cluster.retrying_coordinator().owned().await?;
         for row in owned.iter().filter(|row| row.deaths >= SUSPECT_DEATHS) {
             let done = self
                 .shared
@@ -249,7 +249,7 @@ pub(super) async fn refresh_card(inner: Arc<JobServiceInner>) {
 
 /// Records the periods in which the node's polls fail, until the node stops.
 pub(super) async fn record_outages(inner: Arc<JobServiceInner>) {
-    let mut polls = inner.cluster.polls();
+    let mut polls = inner.cluster.subscribe_to_polls();
     while !inner.node.has_ended() {
         match timeout(TICK, polls.changed()).await {
             Ok(Ok(())) => inner.node.outages().end(),

@@ -69,7 +69,7 @@ impl CallerJobControl {
     }
 
     /// Records a command in the audit log, and applies its change.
-    async fn change(
+    async fn audit_and_change(
         &self,
         command: &str,
         job_id: JobId,
@@ -120,7 +120,7 @@ impl CallerJobControl {
     }
 
     /// Returns the number of a task's latest attempt, or 0 if the job has no such task.
-    async fn attempt_of(&self, job_id: JobId, task_id: TaskId) -> Result<u32, UserError> {
+    async fn latest_attempt(&self, job_id: JobId, task_id: TaskId) -> Result<u32, UserError> {
         let tasks = self
             .0
             .local
@@ -186,7 +186,7 @@ impl JobControl for CallerJobControl {
             Resumption { .. } => "job resume",
         };
         Box::pin(async move {
-            self.change(command, job_id, JobMutation::Resume(how))
+            self.audit_and_change(command, job_id, JobMutation::Resume(how))
                 .await
                 .map(drop)
         })
@@ -194,7 +194,9 @@ impl JobControl for CallerJobControl {
 
     fn cancel(&self, job_id: JobId) -> PortFuture<'_, JobEnd> {
         Box::pin(async move {
-            let end = self.change("job cancel", job_id, JobMutation::Cancel).await?;
+            let end = self
+                .audit_and_change("job cancel", job_id, JobMutation::Cancel)
+                .await?;
             end.ok_or_else(|| UserError::new(&codes::DEFECT, "the job was not cancelled"))
         })
     }
@@ -217,7 +219,7 @@ impl JobControl for CallerJobControl {
                 task_id,
                 text: text.trim().to_owned(),
                 by: self.0.local.caller.name.clone(),
-                asked_by: self.attempt_of(job_id, task_id).await?,
+                asked_by: self.latest_attempt(job_id, task_id).await?,
             };
             self.request(job_id, JobRequest::Answer(answer)).await
         })
@@ -290,7 +292,7 @@ impl JobControl for CallerJobControl {
     fn compensate(&self, job_id: JobId) -> PortFuture<'_, ()> {
         Box::pin(async move {
             require_role(&self.0.local.caller, CallerRole::Developer)?;
-            self.change("job compensate", job_id, JobMutation::Compensate)
+            self.audit_and_change("job compensate", job_id, JobMutation::Compensate)
                 .await
                 .map(drop)
         })
@@ -298,7 +300,11 @@ impl JobControl for CallerJobControl {
 
     fn top_up(&self, job_id: JobId, budget: BudgetLimits) -> PortFuture<'_, ()> {
         let change = JobMutation::Request(JobRequest::TopUp(budget));
-        Box::pin(async move { self.change("job budget", job_id, change).await.map(drop) })
+        Box::pin(async move {
+            self.audit_and_change("job budget", job_id, change)
+                .await
+                .map(drop)
+        })
     }
 }
 

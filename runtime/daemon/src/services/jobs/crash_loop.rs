@@ -161,7 +161,7 @@ impl StartupRecord {
     fn start_next_group(&mut self, left: &VecDeque<Vec<ResumableJob>>) -> Duration {
         self.on.clear();
         self.lived = Duration::ZERO;
-        self.held = left.iter().flatten().filter_map(mark_of).collect();
+        self.held = left.iter().flatten().filter_map(resume_mark).collect();
         if left.is_empty() {
             STABLE_UPTIME
         } else {
@@ -177,7 +177,7 @@ impl StartupRecord {
 }
 
 /// Returns a job's entry for the record, or `None` if only other jobs are suspected.
-fn mark_of(job: &ResumableJob) -> Option<ResumeMark> {
+fn resume_mark(job: &ResumableJob) -> Option<ResumeMark> {
     Some((job.job_id, job.progress, job.deaths?))
 }
 
@@ -229,7 +229,7 @@ impl CrashLoopGuard {
     pub(super) async fn record_resume(&self, job: &JobRow) {
         let mut job = ResumableJob::from_row(job);
         job.deaths = self.deaths().remove(&job.job_id).unwrap_or(job.deaths);
-        let Some(mark) = mark_of(&job) else { return };
+        let Some(mark) = resume_mark(&job) else { return };
         self.pending().push(mark);
         let mut record = self.record.lock().await;
         // Jobs that arrive during a write are batched into the next one, so a thousand jobs cost only a few writes.

@@ -56,7 +56,7 @@ impl JobService {
     }
 
     /// Prevents a service that is not yet open from starting jobs, because its predecessor was drained.
-    pub fn stay_drained(&self) {
+    pub fn mark_drained(&self) {
         self.shared.slots.close();
     }
 

@@ -6,7 +6,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::bundle::BundleRef;
-use anthill_contracts::job::provenance::{ForkPoint, ForkRequest, Provenance, name_of_copy};
+use anthill_contracts::job::provenance::{ForkPoint, ForkRequest, Provenance, copy_job_name};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::store::{ALL_ROWS, JobFilter, JobRow};
@@ -148,7 +148,7 @@ impl LocalJobCommands {
         if let Some(model) = request.model {
             spec.use_only(model);
         }
-        spec.name = name_of_copy("fork", &spec.name);
+        spec.name = copy_job_name("fork", &spec.name);
         spec.draft = !request.live;
         spec.trace = None;
         spec.work.cache = None;

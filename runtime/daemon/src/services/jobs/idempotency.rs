@@ -131,11 +131,11 @@ pub(super) fn request_hash(spec: &JobSpec) -> Result<Digest, UserError> {
         serde_json::to_value(spec).map_err(invalid)
     };
     let mut asked = written(spec.clone())?;
-    drop_defaults(&mut asked, &written(defaults().map_err(invalid)?)?);
+    drop_defaults(&mut asked, &written(default_spec().map_err(invalid)?)?);
     Ok(Digest::of(canonical_json(&asked).as_bytes()))
 }
 
-fn defaults() -> serde_json::Result<JobSpec> {
+fn default_spec() -> serde_json::Result<JobSpec> {
     serde_json::from_value(json!({ "name": "", "goal": "" }))
 }
 

@@ -52,7 +52,7 @@ pub(super) enum JournalTail {
 
 impl LeadProcess {
     /// Annotates jobs with whether each has a lead or is queued.
-    pub(super) async fn views(
+    pub(super) async fn to_views(
         &self,
         store: &dyn Store,
         rows: Vec<JobRow>,
@@ -60,7 +60,7 @@ impl LeadProcess {
         let mut queued = BTreeSet::new();
         let led: BTreeSet<JobId> = match self {
             Self::Local(shared) => {
-                let active = active_among(shared, &rows).await?;
+                let active = active_job_assignments(shared, &rows).await?;
                 queued.extend(
                     active
                         .iter()
@@ -143,7 +143,7 @@ impl LeadProcess {
         }
         if looks.is_multiple_of(POLLS_PER_STATUS_CHECK) {
             let row = store.job(job_id).await?;
-            let views = self.views(store, row.into_iter().collect()).await?;
+            let views = self.to_views(store, row.into_iter().collect()).await?;
             if !views.iter().any(|view| view.is_led) {
                 return Ok(JournalTail::Ended);
             }
@@ -169,7 +169,10 @@ pub(super) async fn active_assignments(
 }
 
 /// Returns the assignments of the given jobs that are running or about to run.
-async fn active_among(inner: &JobServiceInner, jobs: &[JobRow]) -> Result<Vec<Assignment>, StoreError> {
+async fn active_job_assignments(
+    inner: &JobServiceInner,
+    jobs: &[JobRow],
+) -> Result<Vec<Assignment>, StoreError> {
     let (here, others): (Vec<_>, Vec<_>) = jobs.iter().partition(|job| inner.node.is_leading(job.job_id));
     // Ownership alone is not enough: a job keeps its owner for a moment after it has ended or paused for a
     // person.

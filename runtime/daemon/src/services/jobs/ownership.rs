@@ -78,7 +78,7 @@ impl JobServiceInner {
         let acquired = self.acquire_within(job_id, tenant, most).await;
         acquired.map(drop).inspect_err(|problem| {
             if problem.code == &codes::TENANT_LIMIT {
-                anthill_actors::metrics::refused_action(tenant, "quota");
+                anthill_actors::metrics::record_refused_action(tenant, "quota");
             }
         })
     }
@@ -95,10 +95,10 @@ impl JobServiceInner {
             tenant: tenant.clone(),
             tenant_jobs_max,
         };
-        match self.cluster.patient().acquire(acquisition).await? {
+        match self.cluster.retrying_coordinator().acquire(acquisition).await? {
             AcquisitionOutcome::Granted(assignment) => Ok(assignment),
             AcquisitionOutcome::Owned(owner) => Err(StoreError::Owned { job_id, owner }.into()),
-            AcquisitionOutcome::TenantFull => Err(tenant_full(tenant, tenant_jobs_max)),
+            AcquisitionOutcome::TenantFull => Err(tenant_full_error(tenant, tenant_jobs_max)),
         }
     }
 
@@ -137,7 +137,7 @@ impl JobServiceInner {
         // Stop retrying if this node has left the cluster, because its jobs are then due anyway.
         while let Err(problem) = self
             .cluster
-            .patient()
+            .retrying_coordinator()
             .assign(self.cluster.node_id(), rows.clone())
             .await
             && self.cluster.is_shared()
@@ -298,7 +298,7 @@ impl JobServiceInner {
             .await?;
         let is_secret = |need: &String| need.starts_with("secret:");
         // Nodes of the previous version can never meet a need for a secret.
-        if needs.iter().any(is_secret) && !self.cluster.has_format(LABELS_FORMAT).await? {
+        if needs.iter().any(is_secret) && !self.cluster.allows_format(LABELS_FORMAT).await? {
             needs.retain(|need| !is_secret(need));
         }
         Ok(needs)
@@ -315,7 +315,7 @@ impl JobServiceInner {
 }
 
 /// Returns the error for a tenant that is at its limit of concurrent jobs.
-pub(super) fn tenant_full(tenant: &TenantId, jobs_max: Option<usize>) -> UserError {
+pub(super) fn tenant_full_error(tenant: &TenantId, jobs_max: Option<usize>) -> UserError {
     let most = jobs_max.unwrap_or_default();
     let message = format!("tenant `{tenant}` has reached its limit of concurrent jobs: {most}");
     UserError::new(&codes::TENANT_LIMIT, message)

@@ -76,7 +76,7 @@ impl JobServiceInner {
     /// Returns the nodes that accept jobs, the least loaded first.
     pub(super) fn accepting_nodes(&self) -> Vec<NodeId> {
         let cards = self.cluster.cards();
-        let mut nodes = self.cluster.polls().borrow().nodes.clone();
+        let mut nodes = self.cluster.subscribe_to_polls().borrow().nodes.clone();
         let jobs_max = |node: &NodeId| {
             cards
                 .get(node)

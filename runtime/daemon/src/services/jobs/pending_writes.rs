@@ -60,7 +60,7 @@ async fn is_writing(inner: &JobServiceInner, job_id: JobId) -> Result<bool, Stor
     Ok(!inner.store.calls(filter).await?.is_empty())
 }
 
-fn rival_of(job: &JobRow) -> Option<JobId> {
+fn find_rival(job: &JobRow) -> Option<JobId> {
     job.obstacle
         .as_ref()
         .filter(|_| job.status == JobStatus::Paused)?
@@ -70,25 +70,25 @@ fn rival_of(job: &JobRow) -> Option<JobId> {
 /// Resumes a job that paused for another run of its table, once that run no longer blocks it.
 pub(super) async fn resume_after_rival(shared: Weak<JobServiceInner>, job_id: JobId) {
     while let Some(shared) = shared.upgrade()
-        && waits_for_rival(shared, job_id).await.unwrap_or(true)
+        && wake_unless_blocked(shared, job_id).await.unwrap_or(true)
     {
         tokio::time::sleep(RIVAL_POLL).await;
     }
 }
 
-async fn waits_for_rival(inner: Arc<JobServiceInner>, job_id: JobId) -> Result<bool, StoreError> {
+async fn wake_unless_blocked(inner: Arc<JobServiceInner>, job_id: JobId) -> Result<bool, StoreError> {
     let job = inner
         .store
         .job(job_id)
         .await?
         .filter(|_| !inner.slots.is_closed());
-    let Some((job, rival)) = job.as_ref().and_then(|job| Some((job, rival_of(job)?))) else {
+    let Some((job, rival)) = job.as_ref().and_then(|job| Some((job, find_rival(job)?))) else {
         return Ok(false);
     };
     if let Some(rival) = inner.store.job(rival).await? {
         // Of two jobs that both wait, the older one goes first.
         let goes_first =
-            rival.status == JobStatus::Running || rival.job_id < job_id && rival_of(&rival).is_some();
+            rival.status == JobStatus::Running || rival.job_id < job_id && find_rival(&rival).is_some();
         if goes_first || rival.effects.in_doubt > 0 || is_writing(&inner, rival.job_id).await? {
             return Ok(true);
         }

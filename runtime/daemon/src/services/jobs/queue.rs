@@ -30,7 +30,7 @@ impl QueueLimits {
         if jobs <= jobs_max.saturating_add(queue_max) {
             return Ok(());
         }
-        anthill_actors::metrics::refused_action(tenant, "quota");
+        anthill_actors::metrics::record_refused_action(tenant, "quota");
         let message = format!(
             "the queue of tenant `{tenant}` is full: its `jobs_max` is {jobs_max}, and its `queue_max` is {queue_max}"
         );

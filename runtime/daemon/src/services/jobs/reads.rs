@@ -67,7 +67,7 @@ impl JobReads for CallerJobReads {
     }
 
     fn audit_calls(&self, query: CallAuditQuery) -> PortFuture<'_, CallAudit> {
-        Box::pin(audit::page(&self.0, query))
+        Box::pin(audit::read_page(&self.0, query))
     }
 
     fn frames(&self, job_id: JobId, from_seq: u64, frames_max: usize) -> PortFuture<'_, Vec<Frame>> {
@@ -124,6 +124,6 @@ impl JobReads for CallerJobReads {
     }
 
     fn watch(&self, job_id: JobId, from_seq: u64) -> PortFuture<'_, JobUpdates> {
-        Box::pin(async move { Ok(JobWatcher::new(self.0.authorize(job_id).await?, from_seq).updates()) })
+        Box::pin(async move { Ok(JobWatcher::new(self.0.authorize(job_id).await?, from_seq).into_updates()) })
     }
 }

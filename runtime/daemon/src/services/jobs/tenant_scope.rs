@@ -130,7 +130,7 @@ impl TenantScope {
     /// Like [`Self::row`], but also reports whether the job has a lead or is queued.
     pub(super) async fn view(&self, job_id: JobId) -> Result<JobView, UserError> {
         let TenantScopeInner { store, leads, .. } = &*self.inner;
-        let mut views = leads.views(&**store, vec![self.row(job_id).await?]).await?;
+        let mut views = leads.to_views(&**store, vec![self.row(job_id).await?]).await?;
         views.pop().ok_or_else(|| not_found(job_id))
     }
 
@@ -143,7 +143,7 @@ impl TenantScope {
     }
 
     pub(super) async fn list_with_children(&self, mut filter: JobFilter) -> Result<Vec<JobView>, StoreError> {
-        if !self.narrow(&mut filter.tenant) {
+        if !self.narrow_to_tenant(&mut filter.tenant) {
             return Ok(Vec::new());
         }
         let TenantScopeInner { store, leads, .. } = &*self.inner;
@@ -159,12 +159,12 @@ impl TenantScope {
             filter.rows_max = wanted - rows.len();
             rows.extend(store.jobs(filter.clone()).await?);
         }
-        leads.views(&**store, rows).await
+        leads.to_views(&**store, rows).await
     }
 
     /// Returns the matching ledger entries of the caller's jobs.
     pub(super) async fn calls(&self, mut filter: CallFilter) -> Result<Vec<VisibleCall>, StoreError> {
-        if !self.narrow(&mut filter.tenant) {
+        if !self.narrow_to_tenant(&mut filter.tenant) {
             return Ok(Vec::new());
         }
         let visible = |row| VisibleCall {
@@ -189,7 +189,7 @@ impl TenantScope {
     }
 
     /// Narrows a filter to the caller's tenant. Returns false if it names another one, and so selects nothing.
-    fn narrow(&self, tenant: &mut Option<TenantId>) -> bool {
+    fn narrow_to_tenant(&self, tenant: &mut Option<TenantId>) -> bool {
         let Some(own) = &self.caller.tenant else {
             return true;
         };

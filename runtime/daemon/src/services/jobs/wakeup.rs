@@ -86,7 +86,10 @@ pub(super) async fn seed_assignments(
         inner.acquire(row.job_id, &row.tenant).await?;
     }
     let cluster = &inner.cluster;
-    Ok(cluster.patient().assign(cluster.node_id(), rows).await?)
+    Ok(cluster
+        .retrying_coordinator()
+        .assign(cluster.node_id(), rows)
+        .await?)
 }
 
 /// Returns the open jobs that match `is_wanted`, oldest first.

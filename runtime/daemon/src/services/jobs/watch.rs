@@ -62,7 +62,7 @@ impl JobWatcher {
     }
 
     /// Converts the watcher into a stream, which includes live text from other nodes.
-    pub(super) fn updates(self) -> JobUpdates {
+    pub(super) fn into_updates(self) -> JobUpdates {
         let remote = match self.job.leads() {
             LeadProcess::Local(shared) if shared.cluster.is_shared() => {
                 Some(remote_text::subscribe(Arc::clone(shared), self.job.id()).boxed())

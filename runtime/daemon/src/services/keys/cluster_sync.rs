@@ -42,7 +42,7 @@ struct LastCheck {
 
 impl Keys {
     /// Applies other nodes' key changes for as long as this node is a member of the cluster.
-    pub(crate) fn follow(&self, cluster: &Cluster) {
+    pub(crate) fn follow_changes(&self, cluster: &Cluster) {
         self.0.peers.set(cluster);
         let keys = Arc::clone(&self.0);
         cluster.on_change(&[ControlSpace::Keys], move || {
@@ -61,13 +61,13 @@ impl KeysInner {
             sleep(last.next_at.saturating_sub(self.clock.mono())).await;
             last.next_at = self.clock.mono() + CHECK_INTERVAL;
             let number = self.checks.started.fetch_add(1, Ordering::SeqCst) + 1;
-            last.failure = self.check(cluster, &mut last.version).await.err();
+            last.failure = self.reload_if_changed(cluster, &mut last.version).await.err();
             last.number = number;
         }
         last.failure.clone().map_or(Ok(()), Err)
     }
 
-    async fn check(&self, cluster: &Cluster, loaded: &mut Option<u64>) -> Result<(), UserError> {
+    async fn reload_if_changed(&self, cluster: &Cluster, loaded: &mut Option<u64>) -> Result<(), UserError> {
         let node_id = cluster.node_id();
         let renewal = None;
         let polled = cluster.coordinator().poll(Poll { node_id, renewal }).await?;

@@ -162,7 +162,7 @@ async fn the_approver_permission_is_stored_listed_and_logged() {
 async fn all_rejections_have_the_same_message() {
     let bed = bed().await;
     let good = bed.make(CallerRole::Viewer, None).await.key;
-    let (unknown, _) = KeyText::generate(false, [1, 2]);
+    let (unknown, _) = KeyCodec::generate(false, [1, 2]);
     let revoked = bed.make(CallerRole::Viewer, None).await;
     let desk = bed.keys.control(&Caller::owner());
     desk.revoke(revoked.row.id.clone()).await.expect("it is there");
@@ -174,7 +174,7 @@ async fn all_rejections_have_the_same_message() {
     assert!(holder(&bed.keys, &ended).await.is_ok(), "it holds before its end");
     bed.pass(5);
     // The id of a key that holds, with another secret.
-    let (other, parts) = KeyText::generate(false, [3, 4]);
+    let (other, parts) = KeyCodec::generate(false, [3, 4]);
     let row = ControlRow {
         name: parts.id,
         version: 0,
@@ -397,8 +397,8 @@ async fn bootstrap_writes_an_admin_key_to_a_file() {
 async fn provided_bootstrap_key_is_valid_until_revoked() {
     let bed = bed().await;
     let file = bed.folder.path().join("given");
-    let (text, parts) = KeyText::generate(true, [1, 2]);
-    let (of_developer, _) = KeyText::generate(false, [3, 4]);
+    let (text, parts) = KeyCodec::generate(true, [1, 2]);
+    let (of_developer, _) = KeyCodec::generate(false, [3, 4]);
     let start = async || bed.keys.bootstrap(bed.folder.path(), Some(&file)).await;
     let long = " ".repeat(usize::try_from(ADMIN_KEY_FILE_BYTES_MAX).expect("it is small") + 1);
     for (content, mode, part) in [
@@ -417,7 +417,7 @@ async fn provided_bootstrap_key_is_valid_until_revoked() {
     let admin = holder(&bed.keys, &text).await.expect("it holds");
     assert_eq!((admin.role, admin.tenant), (CallerRole::Admin, None));
     assert_eq!(bed.keys.0.why_key_file_ignored(&file), None);
-    std::fs::write(&file, KeyText::generate(true, [5, 6]).0).expect("a file");
+    std::fs::write(&file, KeyCodec::generate(true, [5, 6]).0).expect("a file");
     let warned = bed.keys.0.why_key_file_ignored(&file).expect("it is another one");
     assert!(
         warned.contains("anthill key create NAME --role admin"),
@@ -488,15 +488,15 @@ async fn a_corrupt_key_does_not_affect_others() {
     assert_eq!(bed.control.swap(ControlSpace::Keys, row).await, Ok(true));
     let later = opened(&bed.control, &bed.clock).await;
     assert!(holder(&later, &good.key).await.is_ok());
-    assert_eq!(later.damaged(), ["broken"]);
+    assert_eq!(later.damaged_ids(), ["broken"]);
     let revoke = async |tenant| {
         let desk = later.control(&caller(CallerRole::Admin, tenant));
         desk.revoke("broken".to_owned()).await
     };
     check_refused(revoke(Some("web")).await, &codes::KEY_NOT_FOUND);
     assert_eq!(revoke(None).await, Ok(()));
-    assert_eq!(later.damaged(), [""; 0]);
-    assert_eq!(opened(&bed.control, &bed.clock).await.damaged(), [""; 0]);
+    assert_eq!(later.damaged_ids(), [""; 0]);
+    assert_eq!(opened(&bed.control, &bed.clock).await.damaged_ids(), [""; 0]);
 }
 
 /// A program that tried all requests with the first admin's key ended it, and then only the owner could make another one.
@@ -521,10 +521,10 @@ async fn concurrently_starting_nodes_share_one_bootstrap_key() {
         let (_, nodes) = two_nodes().await;
         let one = &bed.keys;
         let two = &opened(&bed.control, &bed.clock).await;
-        one.follow(&nodes[0]);
-        two.follow(&nodes[1]);
+        one.follow_changes(&nodes[0]);
+        two.follow_changes(&nodes[1]);
         let file = bed.folder.path().join("given");
-        let given = KeyText::generate(true, [1, 2]).0;
+        let given = KeyCodec::generate(true, [1, 2]).0;
         std::fs::write(&file, &given).expect("a file");
         std::fs::set_permissions(&file, Permissions::from_mode(0o600)).expect("it is one's own");
         let start = async |keys: &Keys| {
@@ -549,7 +549,7 @@ async fn unknown_keys_share_lookups_and_new_keys_work_immediately() {
     let other = opened(&bed.control, &bed.clock).await;
     other.0.peers.set(&nodes[1]);
     let invalid: Vec<String> = (0..100)
-        .map(|number| KeyText::generate(false, [number; 2]).0)
+        .map(|number| KeyCodec::generate(false, [number; 2]).0)
         .collect();
     for refused in futures::future::join_all(invalid.iter().map(|key| holder(&other, key))).await {
         check_refused(refused, &codes::CALLER_UNKNOWN);

@@ -150,9 +150,13 @@ impl AuthenticatorInner {
         }?;
         let mut problem = None;
         if claims::needs_userinfo(&verified, config) {
-            problem = self.userinfo.complete(&mut verified, &issuer, access).await.err();
+            problem = self
+                .userinfo
+                .add_missing_claims(&mut verified, &issuer, access)
+                .await
+                .err();
         }
-        claims::caller(&verified, name, config).map_err(|mut rejection| {
+        claims::caller_from_claims(&verified, name, config).map_err(|mut rejection| {
             if let Some((detail, problem)) = rejection.detail.as_mut().zip(problem) {
                 *detail = format!("{detail}; cannot read the provider's `userinfo`: {problem}");
             }

@@ -123,7 +123,7 @@ impl CallerKnowledgeControl {
         }
         let arguments = &self.shared.arguments;
         let pushed = match &arguments.bundles {
-            Some(bundles) => bundles.in_use(&tenant).await?,
+            Some(bundles) => bundles.active_bundles(&tenant).await?,
             None => Vec::new(),
         };
         let roles = pushed
@@ -150,7 +150,7 @@ impl CallerKnowledgeControl {
         Ok((of_role, warning))
     }
 
-    fn external(&self) -> ExternalCalls<'_> {
+    fn external_calls(&self) -> ExternalCalls<'_> {
         ExternalCalls {
             caller: &self.caller,
             handle: &self.handle,
@@ -341,7 +341,7 @@ impl CallerKnowledgeControl {
 
 impl KnowledgeControl for CallerKnowledgeControl {
     fn recall(&self, query: RecallQuery) -> PortFuture<'_, RecallResponse> {
-        Box::pin(self.external().recall(query, None, Vec::new()))
+        Box::pin(self.external_calls().recall(query, None, Vec::new()))
     }
 
     fn recall_for_call(
@@ -350,15 +350,15 @@ impl KnowledgeControl for CallerKnowledgeControl {
         response: Option<Digest>,
         users: Vec<String>,
     ) -> PortFuture<'_, RecallResponse> {
-        Box::pin(self.external().recall(query, response, users))
+        Box::pin(self.external_calls().recall(query, response, users))
     }
 
     fn outcome(&self, report: OutcomeReport) -> PortFuture<'_, OutcomeResponse> {
-        Box::pin(self.external().outcome(report))
+        Box::pin(self.external_calls().outcome(report))
     }
 
     fn propose(&self, proposal: LessonProposal) -> PortFuture<'_, AcceptedLesson> {
-        Box::pin(self.external().propose(proposal))
+        Box::pin(self.external_calls().propose(proposal))
     }
 
     fn pin(&self, pin: PinRequest) -> PortFuture<'_, ()> {
@@ -417,7 +417,7 @@ fn tenant_revocation(
     let mut seen = BTreeSet::new();
     let mut is_of_others = false;
     let mut readable = base.copy_for_reports(None);
-    readable.restrict(tenant);
+    readable.restrict_to_tenant(tenant);
     for fact in readable.facts() {
         if let Fact::Signal { signal, .. } = fact {
             is_of_others |= is_meant(&signal);

@@ -20,7 +20,7 @@ use anthill_signals::choice::sanitize::task_excerpt;
 
 use super::KnowledgeServiceArguments;
 use crate::entropy;
-use crate::services::gc::links::{ProvenanceLink, receipt_in};
+use crate::services::gc::links::{ProvenanceLink, receipt_from_reply};
 
 /// Handles the external agent calls of one caller.
 #[derive(Clone, Copy)]
@@ -61,7 +61,7 @@ impl ExternalCalls<'_> {
             ..ExternalRecall::new(query, scope, tenant, caller, entropy::random())
         };
         let earlier = match response {
-            Some(response) => self.receipt_of(response).await?,
+            Some(response) => self.receipt_for_response(response).await?,
             None => has_episode.then_some(recall.request.receipt_id),
         };
         // Link the users to the receipt first, so that no receipt exists without its provenance links. If the
@@ -77,7 +77,7 @@ impl ExternalCalls<'_> {
 
     async fn link_users(self, users: &[String], receipt: ReceiptId) -> Result<(), UserError> {
         for user in users {
-            self.link(
+            self.save_provenance_link(
                 &self.caller.acting_tenant(),
                 ErasureSubject::User(user.clone()),
                 JobId::external(receipt),
@@ -87,7 +87,12 @@ impl ExternalCalls<'_> {
         Ok(())
     }
 
-    async fn link(self, tenant: &TenantId, source: ErasureSubject, target: JobId) -> Result<(), UserError> {
+    async fn save_provenance_link(
+        self,
+        tenant: &TenantId,
+        source: ErasureSubject,
+        target: JobId,
+    ) -> Result<(), UserError> {
         if let Some(control) = &self.arguments.control {
             ProvenanceLink::new(tenant.clone(), &source, target, self.arguments.clock.now())
                 .save(&**control)
@@ -97,7 +102,7 @@ impl ExternalCalls<'_> {
     }
 
     /// Returns the receipt contained in the id of a recorded response.
-    async fn receipt_of(self, response: Digest) -> Result<Option<ReceiptId>, UserError> {
+    async fn receipt_for_response(self, response: Digest) -> Result<Option<ReceiptId>, UserError> {
         let Some(store) = &self.arguments.jobs else {
             return Ok(None);
         };
@@ -107,15 +112,15 @@ impl ExternalCalls<'_> {
         else {
             return Ok(None);
         };
-        Ok(receipt_in(&store.blob(entry.output).await?))
+        Ok(receipt_from_reply(&store.blob(entry.output).await?))
     }
 
     pub(super) async fn outcome(self, report: OutcomeReport) -> Result<OutcomeResponse, UserError> {
         report.check()?;
-        let class = self.class_of(&report)?;
+        let class = self.evidence_class(&report)?;
         let request = self.outcome_request(&report, class)?;
         let has_correction = report.comment.is_some() || report.answer.is_some();
-        let (status, task, lesson) = match self.call(report.receipt, request).await? {
+        let (status, task, lesson) = match self.call_issuer(report.receipt, request).await? {
             ReceiptResult::Outcome(..) if has_correction => {
                 let message = "the receipt's node runs an older version, which makes no lesson from a verdict: upgrade it";
                 return Err(UserError::new(&codes::VERDICT_REFUSED, message));
@@ -140,7 +145,7 @@ impl ExternalCalls<'_> {
                     return Ok(None);
                 };
                 for receipt in receipts {
-                    self.link(&tenant, ErasureSubject::Job(JobId::external(receipt)), job_id)
+                    self.save_provenance_link(&tenant, ErasureSubject::Job(JobId::external(receipt)), job_id)
                         .await?;
                 }
                 Ok::<_, UserError>(Some(job_id))
@@ -212,7 +217,7 @@ impl ExternalCalls<'_> {
             Some(old) => ReceiptRequest::Supersede { polarity, text, old },
             None => ReceiptRequest::Propose { polarity, text },
         };
-        match self.call(receipt, request).await? {
+        match self.call_issuer(receipt, request).await? {
             ReceiptResult::Proposed(proposed) => Ok(proposed),
             other => Err(receipt_error(other, receipt, "supersedes")),
         }
@@ -220,7 +225,7 @@ impl ExternalCalls<'_> {
 
     /// Returns a report's evidence class. The owner may claim any class, because it could create a key of
     /// that class.
-    fn class_of(self, report: &OutcomeReport) -> Result<EvidenceClass, UserError> {
+    fn evidence_class(self, report: &OutcomeReport) -> Result<EvidenceClass, UserError> {
         let Caller { name, evidence, .. } = self.caller;
         let claimed = report.evidence.unwrap_or(*evidence);
         if claimed >= *evidence || self.caller.is_owner {
@@ -236,7 +241,11 @@ impl ExternalCalls<'_> {
 
     /// Runs a call on the node that issued its receipt. In a cluster, this node handles it instead if the issuer does
     /// not respond.
-    async fn call(self, receipt: ReceiptToken, request: ReceiptRequest) -> Result<ReceiptResult, UserError> {
+    async fn call_issuer(
+        self,
+        receipt: ReceiptToken,
+        request: ReceiptRequest,
+    ) -> Result<ReceiptResult, UserError> {
         let call = ReceiptCall {
             receipt,
             caller: caller_id(&self.caller.name).to_owned(),
@@ -255,7 +264,7 @@ impl ExternalCalls<'_> {
                 &codes::ISSUER_AWAY,
                 format!("cannot forward the request to the issuer of its receipt: {problem}"),
             )),
-            _ => Ok(self.handle.use_receipt(call).await?),
+            _ => Ok(self.handle.handle_receipt_call(call).await?),
         }
     }
 }

@@ -21,7 +21,7 @@ use anthill_contracts::ports::identity::{Caller, CallerRole};
 use anthill_contracts::ports::model::Models;
 use anthill_contracts::ports::services::{KnowledgeReads, PortFuture};
 use anthill_signals::base::{ExplainQuery, KnowledgeBase};
-use anthill_signals::facts::codec::{encode_snapshot, read_snapshot};
+use anthill_signals::facts::codec::{decode_snapshot, encode_snapshot};
 use anthill_signals::facts::fact::{Fact, OriginStream};
 use anthill_signals::facts::replica::notes;
 
@@ -137,8 +137,8 @@ impl KnowledgeReads for CallerKnowledgeReads {
             let seen = reporting.filter(|(of, _)| sees_all || **of == tenant);
             Ok(KnowledgeStats {
                 external: ExternalRecallStats {
-                    treated: sum(seen.clone().map(|(_, counts)| counts.treated)),
-                    control: sum(seen.map(|(_, counts)| counts.control)),
+                    treated: sum_arm_reports(seen.clone().map(|(_, counts)| counts.treated)),
+                    control: sum_arm_reports(seen.map(|(_, counts)| counts.control)),
                 },
                 stats: drop_non_finite(look.report.base.stats(tenant, look.now)),
                 benefit: look.report.base.benefit(tenant, look.now),
@@ -161,7 +161,7 @@ impl KnowledgeReads for CallerKnowledgeReads {
         let has_tasks = self.role >= CallerRole::Operator;
         // Use the unrestricted view, because the facts that another node may read are selected individually below.
         Box::pin(self.shared.with_view(None, None, move |look| {
-            let known = stamps_in(&known)?;
+            let known = read_export_stamps(&known)?;
             let mut facts = look.report.base.facts_shared_with(tenant);
             facts.retain(|fact| !known.contains(&(fact.stream(), fact.stamp().seq)));
             facts.retain(|fact| {
@@ -172,7 +172,7 @@ impl KnowledgeReads for CallerKnowledgeReads {
     }
 }
 
-fn sum(arms: impl Iterator<Item = ArmReports>) -> ArmReports {
+fn sum_arm_reports(arms: impl Iterator<Item = ArmReports>) -> ArmReports {
     arms.fold(ArmReports::default(), |sum, arm| ArmReports {
         issued: sum.issued + arm.issued,
         reported: sum.reported + arm.reported,
@@ -256,11 +256,11 @@ fn drop_non_finite(stats: KnowledgeBaseStats) -> KnowledgeBaseStats {
 /// Returns the stamps of the facts in an export, which may be empty. The highest sequence number of each
 /// stream would not suffice: other nodes' facts arrive in any order, so a fact with a lower number may have
 /// arrived since the export.
-fn stamps_in(export: &[u8]) -> Result<BTreeSet<(OriginStream, u64)>, UserError> {
+fn read_export_stamps(export: &[u8]) -> Result<BTreeSet<(OriginStream, u64)>, UserError> {
     if export.is_empty() {
         return Ok(BTreeSet::new());
     }
-    let facts = read_snapshot(export).map_err(|error| UserError::new(error.code(), error))?;
+    let facts = decode_snapshot(export).map_err(|error| UserError::new(error.code(), error))?;
     let stamps = facts.iter().map(|fact| (fact.stream(), fact.stamp().seq));
     Ok(stamps.collect())
 }

@@ -239,7 +239,7 @@ impl ReflectionService {
         params: &ReflectionJobParams,
         key: String,
     ) -> Result<JobId, UserError> {
-        self.check_rate(tenant)?;
+        self.charge_hourly_limit(tenant)?;
         let budget = self.config.budget();
         let spec = json!({
             "name": shape,
@@ -267,7 +267,7 @@ impl ReflectionService {
     }
 
     /// Counts a job against the tenant's hourly limit.
-    fn check_rate(&self, tenant: &TenantId) -> Result<(), UserError> {
+    fn charge_hourly_limit(&self, tenant: &TenantId) -> Result<(), UserError> {
         let now = self.clock.now().0;
         let started = &mut self.state().started;
         started.retain(|(at, _)| now.saturating_sub(*at) < HOUR_MS);

@@ -13,7 +13,7 @@ use anthill_contracts::ports::clock::SystemClock;
 use anthill_contracts::ports::identity::CallerRole;
 use anthill_contracts::ports::model::{ModelError, ModelProvider};
 use anthill_knowledge::KnowledgeArguments;
-use anthill_signals::facts::codec::{SNAPSHOT_MAGIC, encode_snapshot, read_snapshot};
+use anthill_signals::facts::codec::{SNAPSHOT_MAGIC, decode_snapshot, encode_snapshot};
 use anthill_store::MemoryKnowledge;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -342,9 +342,9 @@ async fn importing_facts_requires_a_global_caller() {
         .expect("it can be made");
     assert!(known.len() < export.len(), "what the reader has is left out");
     // What other nodes have written may come behind what they have written later.
-    let facts = read_snapshot(&export).expect("it is whole");
+    let facts = decode_snapshot(&export).expect("it is whole");
     let late = rig.reads(&ours).export(encode_snapshot(&facts[1..])).await;
-    let late = read_snapshot(&late.expect("it can be made")).expect("it is whole");
+    let late = decode_snapshot(&late.expect("it can be made")).expect("it is whole");
     assert_eq!(late, facts[..1]);
 
     let other = Rig::start(2).await;

@@ -15,18 +15,18 @@ fn target(origin: Option<&str>, summary: Option<&str>, nodes: u64) -> MigrationT
 fn migration_proceeds_only_on_its_own_database() {
     let origin = "a".to_owned();
     let summary = "{}".to_owned();
-    assert_eq!(decide("", target(None, None, 0)), Ok(MigrationStep::Start));
+    assert_eq!(decide_step("", target(None, None, 0)), Ok(MigrationStep::Start));
     assert_eq!(
-        decide("moving a", target(None, None, 0)),
+        decide_step("moving a", target(None, None, 0)),
         Ok(MigrationStep::Start)
     );
     let resume = MigrationStep::Resume {
         origin: origin.clone(),
     };
-    assert_eq!(decide("moving a", target(Some("a"), None, 0)), Ok(resume));
+    assert_eq!(decide_step("moving a", target(Some("a"), None, 0)), Ok(resume));
     let report = Ok(MigrationStep::Report { origin, summary });
     for note in ["moving a", "moved a"] {
-        assert_eq!(decide(note, target(Some("a"), Some("{}"), 3)), report);
+        assert_eq!(decide_step(note, target(Some("a"), Some("{}"), 3)), report);
     }
     let used = MigrationTarget {
         has_data: true,
@@ -40,7 +40,7 @@ fn migration_proceeds_only_on_its_own_database() {
         ("moving b", target(Some("a"), Some("{}"), 0), "another move"),
         ("moved a", target(None, None, 0), "would run twice"),
     ] {
-        let refusal = decide(note, target).expect_err("it is refused");
+        let refusal = decide_step(note, target).expect_err("it is refused");
         assert!(refusal.contains(words), "{refusal}");
     }
 }

@@ -11,8 +11,8 @@ use anthill_contracts::ports::rollouts::{
     Rollout, RolloutControl, RolloutRequest, RolloutState, RolloutTally, ShadowReport,
 };
 use anthill_contracts::ports::services::{BundleControl, PortFuture};
-use anthill_scheduling::rollout::{RolloutMachine, stages};
-use anthill_text::line::shortened;
+use anthill_scheduling::rollout::{RolloutMachine, validate_stages};
+use anthill_text::line::shorten;
 
 use super::record::{RolloutRecord, RolloutSubject};
 use super::{Rollouts, lock};
@@ -65,7 +65,7 @@ impl CallerRollouts {
         if name.len() > NAME_CHARS_MAX || name.contains(char::is_control) {
             return Err(UserError::new(
                 &codes::BUNDLE_NOT_FOUND,
-                format!("no such bundle `{}`", shortened(name, 80)),
+                format!("no such bundle `{}`", shorten(name, 80)),
             ));
         }
         let subject = self
@@ -93,7 +93,7 @@ impl CallerRollouts {
         rollouts.sync().await?;
         rollouts.reconcile(subject).await?;
         rollouts
-            .change(subject, Some((&self.caller, command)), change)
+            .update_record(subject, Some((&self.caller, command)), change)
             .await?;
         let record = rollouts.reconcile(subject).await?;
         rollouts.deps.cluster.wait_until_applied().await?;
@@ -228,7 +228,7 @@ impl RolloutControl for CallerRollouts {
     fn start(&self, bundle: String, request: RolloutRequest) -> PortFuture<'_, Rollout> {
         Box::pin(async move {
             let subject = self.subject(&bundle)?;
-            let stages = stages(&request).map_err(invalid)?;
+            let stages = validate_stages(&request).map_err(invalid)?;
             let ([stable, candidate], addresses) = self.versions(&subject, &request).await?;
             let shown = self.bundles.show(candidate.clone()).await?;
             let parts = &self.rollouts.deps;
@@ -264,7 +264,10 @@ impl RolloutControl for CallerRollouts {
                 started_at: parts.clock.now(),
                 wait: request.wait,
                 awaited_jobs: 0,
-                of_earlier: self.rollouts.earlier_jobs(&request.tenants, &own_name).await?,
+                of_earlier: self
+                    .rollouts
+                    .tally_earlier_jobs(&request.tenants, &own_name)
+                    .await?,
             });
             self.run_command(&subject, "bundle rollout start", |record| {
                 if let Some(other) = record.active() {
@@ -304,7 +307,7 @@ impl RolloutControl for CallerRollouts {
             let reason = if because.is_empty() {
                 because
             } else {
-                format!(": {}", shortened(&because, REASON_CHARS_MAX))
+                format!(": {}", shorten(&because, REASON_CHARS_MAX))
             };
             self.run_command(&self.subject(&bundle)?, "bundle rollout abort", |record| {
                 if record.is_ready_to_promote() {

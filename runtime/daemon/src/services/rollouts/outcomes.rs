@@ -29,7 +29,7 @@ pub(super) fn has_outcome(job: &JobRow) -> bool {
 }
 
 /// Returns the mean score of a job's tasks, in thousandths.
-pub(super) fn score_of(job: &JobRow) -> Option<u64> {
+pub(super) fn mean_score(job: &JobRow) -> Option<u64> {
     let score = job.score.as_ref()?;
     (score.with.sum_milli + score.control.sum_milli + score.unaided.sum_milli).checked_div(score.tasks())
 }
@@ -73,9 +73,9 @@ impl Rollouts {
             let Some(job) = self.deps.store.job(job_id).await?.filter(has_outcome) else {
                 return Ok(());
             };
-            match trial_of(&job) {
+            match counted_trial(&job) {
                 Some(trial) => {
-                    self.count(job_id, trial, self.tally(&job).await?, score_of(&job))
+                    self.record_outcome(job_id, trial, self.tally(&job).await?, mean_score(&job))
                         .await
                 }
                 None => Ok(()),
@@ -89,7 +89,7 @@ impl Rollouts {
     /// Counts a job that the candidate version rejected as one of the candidate's failures.
     pub(in crate::services) async fn record_rejection(&self, job_id: JobId, trial: Trial) {
         if let Err(problem) = self
-            .count(
+            .record_outcome(
                 job_id,
                 trial,
                 RolloutTally {
@@ -105,7 +105,7 @@ impl Rollouts {
         }
     }
 
-    async fn count(
+    async fn record_outcome(
         &self,
         job_id: JobId,
         trial: Trial,
@@ -128,7 +128,7 @@ impl Rollouts {
         }
         let mut taken = None;
         let changed = self
-            .change(&subject, None, |record| {
+            .update_record(&subject, None, |record| {
                 let ends = taken
                     .get_or_insert_with(|| lock(&self.pending_outcomes).remove(&subject).unwrap_or_default());
                 if let Some(course) = &mut record.course {
@@ -148,7 +148,7 @@ impl Rollouts {
 
 /// Returns the trial for which a job counts. A draft whose writes were only recorded counts neither for nor against its
 /// version.
-pub(super) fn trial_of(job: &JobRow) -> Option<Trial> {
+pub(super) fn counted_trial(job: &JobRow) -> Option<Trial> {
     job.provenance
         .as_ref()?
         .trial

@@ -13,7 +13,7 @@ use super::record::RolloutSubject;
 impl CallerRollouts {
     async fn withdraw(&self, subject: &RolloutSubject, version: Digest) -> Result<(), UserError> {
         self.rollouts
-            .change(subject, None, |record| {
+            .update_record(subject, None, |record| {
                 let is_candidate = record.candidate() == version;
                 if let Some(course) = record
                     .course

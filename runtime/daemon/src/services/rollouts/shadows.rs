@@ -6,11 +6,11 @@
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::budget::Usd;
-use anthill_contracts::job::provenance::name_of_copy;
+use anthill_contracts::job::provenance::copy_job_name;
 use anthill_contracts::job::spec::{JobSpec, WorkSpec};
 use anthill_contracts::ports::rollouts::{RolloutTally, ShadowPair, ShadowReport, ShadowSide};
 use anthill_contracts::ports::store::{JobRow, JobStatus, StoreError};
-use anthill_text::line::shortened;
+use anthill_text::line::shorten;
 
 use super::outcomes::has_outcome;
 use super::record::{RolloutRecord, ShadowSample};
@@ -39,8 +39,8 @@ impl Rollouts {
                     .active()
                     .is_some_and(|course| course.rollout.is_shadowing())
         };
-        self.subject_of(spec)
-            .is_some_and(|subject| is_open(&self.record(&subject)))
+        self.subject_for_spec(spec)
+            .is_some_and(|subject| is_open(&self.cached_record(&subject)))
     }
 
     /// Reserves budget for a shadow of a live job, and returns its spec and version. Returns `None` if the job is not
@@ -50,10 +50,10 @@ impl Rollouts {
         live: JobId,
         mut spec: JobSpec,
     ) -> Result<Option<(JobSpec, VersionAssignment)>, UserError> {
-        let Some(subject) = self.subject_of(&spec) else {
+        let Some(subject) = self.subject_for_spec(&spec) else {
             return Ok(None);
         };
-        let known = self.record(&subject);
+        let known = self.cached_record(&subject);
         let is_drawn = |record: &RolloutRecord| {
             record.active().is_some_and(|course| {
                 course.should_shadow(live)
@@ -74,14 +74,14 @@ impl Rollouts {
         }
         let mut reserved = None;
         let record = self
-            .change(&subject, None, |record| {
+            .update_record(&subject, None, |record| {
                 for sample in &mut record.samples {
                     if let Some((_, cost)) = costs.iter().find(|(live, _)| *live == sample.live) {
                         sample.usd_micro = *cost;
                         sample.has_ended = true;
                     }
                 }
-                reserved = allowance(record, spec.budget.usd).filter(|_| is_drawn(record));
+                reserved = next_shadow_allowance(record, spec.budget.usd).filter(|_| is_drawn(record));
                 record.samples.extend(reserved.map(|usd_micro| ShadowSample {
                     live,
                     usd_micro,
@@ -94,7 +94,7 @@ impl Rollouts {
         let Some((usd_micro, course)) = reserved.zip(record.active()) else {
             return Ok(None);
         };
-        spec.name = name_of_copy("shadow", &spec.name);
+        spec.name = copy_job_name("shadow", &spec.name);
         spec.draft = true;
         spec.trace = None;
         spec.budget.usd = Some(Usd(usd_micro));
@@ -113,17 +113,17 @@ impl Rollouts {
         spec: &JobSpec,
         problem: Option<&UserError>,
     ) -> Result<(), UserError> {
-        let Some(subject) = self.subject_of(spec) else {
+        let Some(subject) = self.subject_for_spec(spec) else {
             return Ok(());
         };
         let problem = problem.map(|problem| {
             let text = format!("{}: {}", problem.code.id, problem.message);
-            shortened(
+            shorten(
                 &text[..text.floor_char_boundary(PROBLEM_BYTES_MAX)],
                 PROBLEM_BYTES_MAX,
             )
         });
-        self.change(&subject, None, |record| {
+        self.update_record(&subject, None, |record| {
             record.samples.retain(|sample| sample.live != live);
             record.samples.extend(problem.iter().map(|problem| ShadowSample {
                 live,
@@ -193,7 +193,7 @@ impl Rollouts {
         let effects = all
             .iter()
             .take(EFFECTS_MAX)
-            .map(|(tool, arguments)| shortened(&format!("{tool} {arguments}"), EFFECT_CHARS_MAX))
+            .map(|(tool, arguments)| shorten(&format!("{tool} {arguments}"), EFFECT_CHARS_MAX))
             .collect();
         Ok((
             ShadowSide {
@@ -209,7 +209,7 @@ impl Rollouts {
 
 /// Returns the cost limit of the next shadow, or `None` if no more may start. The limit is never reduced to fit the
 /// remaining budget, because the shadow would then fail where the live job does not.
-fn allowance(record: &RolloutRecord, limit: Option<Usd>) -> Option<u64> {
+fn next_shadow_allowance(record: &RolloutRecord, limit: Option<Usd>) -> Option<u64> {
     let budget = record.active()?.rollout.shadow_usd.0;
     let allowance = limit
         .map_or(u64::MAX, |limit| limit.0)

@@ -11,12 +11,12 @@ use anthill_contracts::ports::store::{JobFilter, JobRow, JobStatus, StoreError};
 use anthill_scheduling::rollout::{RolloutMachine, StageWait};
 use tracing::warn;
 
-use super::outcomes::{has_outcome, score_of, trial_of};
+use super::outcomes::{counted_trial, has_outcome, mean_score};
 use super::record::{RolloutRecord, RolloutSubject};
 use super::{Rollouts, lock};
 
 /// The interval between checks of a full stage. A job that has just ended is counted in the meantime.
-const INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The maximum interval between checks of a stage that is not full.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(10);
@@ -33,11 +33,11 @@ impl Rollouts {
     /// Advances the rollouts whose stage is complete. Never returns.
     pub(super) async fn advance_loop(&self) {
         for tick in 0_u64.. {
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             // A stage whose jobs hang never becomes full, so it is also checked periodically.
             let is_due = |course: &RolloutMachine| {
-                let ticks =
-                    course.rollout.wait.duration().min(CHECK_INTERVAL_MAX).as_millis() / INTERVAL.as_millis();
+                let ticks = course.rollout.wait.duration().min(CHECK_INTERVAL_MAX).as_millis()
+                    / POLL_INTERVAL.as_millis();
                 !course.rollout.is_at_end() && u128::from(tick).is_multiple_of(ticks.max(1))
             };
             let records = lock(&self.records).clone();
@@ -73,7 +73,8 @@ impl Rollouts {
             let is_awaited = |job: &&JobRow| {
                 !has_outcome(job)
                     && job.submitted_at >= machine.awaited_until
-                    && trial_of(job).is_some_and(|trial| (trial.rollout_id, trial.stage) == place(machine))
+                    && counted_trial(job)
+                        .is_some_and(|trial| (trial.rollout_id, trial.stage) == place(machine))
             };
             open.extend(
                 self.deps
@@ -85,7 +86,7 @@ impl Rollouts {
                     .map(|job| {
                         (
                             (job.submitted_at, job.job_id),
-                            trial_of(job).is_some_and(|trial| trial.is_candidate),
+                            counted_trial(job).is_some_and(|trial| trial.is_candidate),
                         )
                     }),
             );
@@ -110,7 +111,7 @@ impl Rollouts {
         for job_id in &closing.open {
             let end = match self.deps.store.job(*job_id).await? {
                 Some(job) if !has_outcome(&job) && !is_overdue => break,
-                Some(job) => trial_of(&job).zip(Some((self.tally(&job).await?, score_of(&job)))),
+                Some(job) => counted_trial(&job).zip(Some((self.tally(&job).await?, mean_score(&job)))),
                 None => None,
             };
             ends.push((*job_id, end));
@@ -141,7 +142,7 @@ impl Rollouts {
         subject: &RolloutSubject,
         mut change: impl FnMut(&mut RolloutMachine) + Send,
     ) -> Result<(), UserError> {
-        let changing = self.change(subject, None, |record: &mut RolloutRecord| {
+        let changing = self.update_record(subject, None, |record: &mut RolloutRecord| {
             record
                 .course
                 .iter_mut()
@@ -156,7 +157,7 @@ impl Rollouts {
     }
 
     /// Returns the tally of the latest jobs that these tenants ran on a bundle outside of any rollout.
-    pub(super) async fn earlier_jobs(
+    pub(super) async fn tally_earlier_jobs(
         &self,
         tenants: &BTreeSet<TenantId>,
         bundle: &str,

@@ -23,11 +23,11 @@ fn nodes_with_other_limits_or_prices_are_named() {
         cards.map(card).collect::<BTreeMap<_, _>>()
     };
     assert_eq!(
-        warning(&cards("serve = { jobs_max = 3, agents_max = 3 }", None)),
+        drift_warning(&cards("serve = { jobs_max = 3, agents_max = 3 }", None)),
         None
     );
     let other = cards("serve.tenants.web.jobs_max = 3", Some(PriceTable::built_in()));
     assert_eq!(differing_keys(&other), ["price tables", "serve.tenants"]);
-    let text = warning(&other).expect("they differ");
+    let text = drift_warning(&other).expect("they differ");
     assert!(text.contains("(`a`, `b` versus `c`)"), "{text}");
 }

@@ -4,7 +4,7 @@ use super::*;
 
 fn secrets(letters: &[&str]) -> WebhookSecrets {
     let key = |letter: &&str| {
-        key_of(&format!("whsec_{}", letter.repeat(32)), SignatureForm::Standard).expect("valid test data")
+        parse_key(&format!("whsec_{}", letter.repeat(32)), SignatureForm::Standard).expect("valid test data")
     };
     WebhookSecrets(letters.iter().map(key).collect())
 }
@@ -35,7 +35,7 @@ fn only_a_fresh_unchanged_message_verifies() {
 #[test]
 fn a_short_or_plain_secret_is_invalid() {
     for secret in ["whsec_YWJj", "correct horse battery staple and more"] {
-        assert!(key_of(secret, SignatureForm::Standard).is_none());
+        assert!(parse_key(secret, SignatureForm::Standard).is_none());
     }
 }
 

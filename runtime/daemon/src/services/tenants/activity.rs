@@ -37,11 +37,13 @@ pub(super) type ActivityByTenant = BTreeMap<TenantId, TenantActivity>;
 
 /// Registers the handler that reports this node's activity to the others.
 pub(super) fn serve(cluster: &Cluster, jobs: JobService, turns: Arc<SlotScheduler>) {
-    cluster.serve(TOPIC, move |(): ()| Box::pin(ready(Ok(local(&jobs, &turns)))));
+    cluster.serve(TOPIC, move |(): ()| {
+        Box::pin(ready(Ok(local_activity(&jobs, &turns))))
+    });
 }
 
 /// Returns the activity on this node.
-pub(super) fn local(jobs: &JobService, turns: &SlotScheduler) -> ActivityByTenant {
+pub(super) fn local_activity(jobs: &JobService, turns: &SlotScheduler) -> ActivityByTenant {
     let mut all = ActivityByTenant::new();
     for (tenant, jobs) in jobs.running_counts() {
         all.entry(tenant).or_default().jobs = jobs as u64;

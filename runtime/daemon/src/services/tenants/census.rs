@@ -55,7 +55,7 @@ pub(super) async fn run(
         seen.at = clock.now();
         seen.running_jobs = service.jobs.running_jobs();
         let cluster = &service.cluster;
-        let polled = Arc::clone(&cluster.polls().borrow());
+        let polled = Arc::clone(&cluster.subscribe_to_polls().borrow());
         let busy = polled.nodes.iter().filter(|node| node.jobs > 0);
         let busy: Vec<NodeId> = busy.map(|node| node.node_id).collect();
         let is_idle = cluster.is_shared() && busy.is_empty() && seen.running_jobs.is_empty();
@@ -98,7 +98,7 @@ struct CensusTotals {
 }
 
 async fn collect_totals(service: &TenantService, busy: Vec<NodeId>) -> Result<CensusTotals, StoreError> {
-    let mut active = activity::local(&service.jobs, &service.scheduler);
+    let mut active = activity::local_activity(&service.jobs, &service.scheduler);
     activity::add_remote(&mut active, &service.cluster, busy).await;
     let (common, statements) = if service.cluster.is_shared() && !service.budgets.has_budgets() {
         Default::default()
@@ -120,12 +120,12 @@ fn export(census: &mut Census, sample: &CensusSample, now: Duration) {
     for (tenant, stats) in &census.stats {
         metrics::init_tenant(tenant);
         for doing in OpenJobState::ALL {
-            metrics::open_jobs(tenant, doing, stats.jobs[doing as usize]);
+            metrics::set_open_jobs(tenant, doing, stats.jobs[doing as usize]);
         }
-        metrics::job_inactivity(tenant, stats.longest_stall, stats.stuck);
-        metrics::effects_in_doubt(tenant, stats.in_doubt);
-        metrics::waiting_approvals(tenant, stats.approvals, stats.approval_age);
-        metrics::queue_age(tenant, stats.queue_age);
+        metrics::set_job_inactivity(tenant, stats.longest_stall, stats.stuck);
+        metrics::set_effects_in_doubt(tenant, stats.in_doubt);
+        metrics::set_waiting_approvals(tenant, stats.approvals, stats.approval_age);
+        metrics::set_queue_age(tenant, stats.queue_age);
         export_budget(tenant, stats.budget_used);
     }
     export_budget(&Arc::from(""), budget_shares(&sample.totals.common));
@@ -133,7 +133,7 @@ fn export(census: &mut Census, sample: &CensusSample, now: Duration) {
 
 fn export_budget(tenant: &Arc<str>, used: [f64; 3]) {
     for (period, share) in Period::ALL.into_iter().zip(used) {
-        metrics::budget_used(tenant, period, share);
+        metrics::set_budget_used(tenant, period, share);
     }
 }
 

@@ -57,7 +57,7 @@ impl CollectorClient {
             .map(|given| (&*given.name, &*given.value))
             .unwrap_or_default();
         // The value may contain a secret, so the error omits it.
-        let headers = headers(given).ok_or_else(|| {
+        let headers = build_headers(given).ok_or_else(|| {
             let message = format!("invalid `{variable}`: expected NAME=VALUE,NAME=VALUE");
             UserError::new(&codes::CONFIG_INVALID, message)
         });
@@ -69,7 +69,7 @@ impl CollectorClient {
             .timeout(options.timeout.unwrap_or(REQUEST_TIMEOUT));
         let mut roots = Vec::new();
         if let Some(file) = options.certificate.as_ref().filter(|_| url.scheme() == "https") {
-            match certificates(file) {
+            match read_certificates(file) {
                 Ok(certificates) => roots = certificates,
                 Err(why) => notices::warning(&format!("ignoring the trace collector's certificate: {why}")),
             }
@@ -101,7 +101,7 @@ impl CollectorClient {
     /// Sends an encoded batch.
     pub(super) async fn send(&self, batch: Vec<u8>) -> SpanBatchOutcome {
         let request = self.http.post(self.url.clone());
-        let request = match self.is_gzip.then(|| gzipped(&batch)).flatten() {
+        let request = match self.is_gzip.then(|| gzip(&batch)).flatten() {
             Some(compressed) => request.header(CONTENT_ENCODING, "gzip").body(compressed),
             None => request.body(batch),
         };
@@ -127,14 +127,14 @@ impl CollectorClient {
     }
 }
 
-fn gzipped(bytes: &[u8]) -> Option<Vec<u8>> {
+fn gzip(bytes: &[u8]) -> Option<Vec<u8>> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(bytes).ok()?;
     encoder.finish().ok()
 }
 
 /// Reads the certificates of a PEM file.
-fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+fn read_certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let text = read_file::text(file, CERTIFICATES_BYTES_MAX);
     let text = text.map_err(|error| error.to_user_error(file, &codes::CONFIG_INVALID).message)?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
@@ -163,7 +163,7 @@ fn rejected_span_count(said: &[u8]) -> u64 {
 }
 
 /// Builds the request headers, adding `given` in OpenTelemetry's format, whose values are percent-encoded.
-fn headers(given: &str) -> Option<HeaderMap> {
+fn build_headers(given: &str) -> Option<HeaderMap> {
     let mut headers = HeaderMap::new();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));
     for header in given.split(',').filter(|header| !header.trim().is_empty()) {

@@ -14,7 +14,7 @@ use opentelemetry_proto::tonic::common::v1::KeyValue;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::spans::{number, text, texts};
+use super::spans::{int_attribute, string_array_attribute, string_attribute};
 
 /// Maximum number of characters of one message, argument or result, since a document can be as long as a book.
 const CONTENT_CHARS_MAX: usize = 8_000;
@@ -65,14 +65,16 @@ fn reply_metadata(answer: &[u8]) -> Vec<KeyValue> {
         return Vec::new();
     };
     let attributes = [
-        Some(texts(
+        Some(string_array_attribute(
             "gen_ai.response.finish_reasons",
             &[finish_reason(facts.stop)],
         )),
-        facts.response_id.map(|id| text("gen_ai.response.id", id)),
+        facts
+            .response_id
+            .map(|id| string_attribute("gen_ai.response.id", id)),
         facts
             .reasoning_tokens
-            .map(|tokens| number("gen_ai.usage.reasoning.output_tokens", tokens)),
+            .map(|tokens| int_attribute("gen_ai.usage.reasoning.output_tokens", tokens)),
     ];
     attributes.into_iter().flatten().collect()
 }
@@ -91,30 +93,30 @@ const fn finish_reason(stop: StopReason) -> &'static str {
 fn model_call_attributes(mut request: ModelRequest, reply: &ModelReply) -> Vec<KeyValue> {
     anthill_endpoint::view::make_readable(&mut request);
     let system = request.system.as_str();
-    let asked: Value = request.messages.iter().map(message).collect();
+    let asked: Value = request.messages.iter().map(message_to_json).collect();
     let mut answered = chat_message("assistant", &reply.text, &reply.tool_calls);
     answered["finish_reason"] = finish_reason(reply.stop).into();
     let system = (!system.is_empty()).then(|| json!([text_part(system)]));
-    let system = system.map(|system| text("gen_ai.system_instructions", system.to_string()));
+    let system = system.map(|system| string_attribute("gen_ai.system_instructions", system.to_string()));
     let messages = [
-        text("gen_ai.input.messages", asked.to_string()),
-        text("gen_ai.output.messages", json!([answered]).to_string()),
+        string_attribute("gen_ai.input.messages", asked.to_string()),
+        string_attribute("gen_ai.output.messages", json!([answered]).to_string()),
     ];
     system.into_iter().chain(messages).collect()
 }
 
 fn tool_call_attributes(call: &ToolCall, output: &ToolOutput) -> Vec<KeyValue> {
     vec![
-        text(
+        string_attribute(
             "gen_ai.tool.call.arguments",
             truncate_content(&call.args.to_string()),
         ),
-        text("gen_ai.tool.call.result", truncate_content(&output.text)),
+        string_attribute("gen_ai.tool.call.result", truncate_content(&output.text)),
     ]
 }
 
 /// Converts a message to the format of the semantic conventions.
-fn message(message: &Message) -> Value {
+fn message_to_json(message: &Message) -> Value {
     match message {
         Message::User { text, .. } => chat_message("user", text, &[]),
         Message::Assistant { text, tool_calls, .. } => chat_message("assistant", text, tool_calls),

@@ -211,7 +211,7 @@ impl JobSpans {
                 let lost = Event {
                     time_unix_nano: nanoseconds(at),
                     name: "lost".to_owned(),
-                    attributes: usage(*cost, CALL_TOKENS).collect(),
+                    attributes: usage_attributes(*cost, CALL_TOKENS).collect(),
                     ..Event::default()
                 };
                 self.add_task_event(*task_id, lost);
@@ -237,7 +237,7 @@ impl JobSpans {
                     ("anthill.model.from", &escalation.from),
                     ("anthill.model.to", &escalation.to),
                 ];
-                let models = models.map(|(key, model)| text(key, model.to_string()));
+                let models = models.map(|(key, model)| string_attribute(key, model.to_string()));
                 escalated.attributes.extend(models);
                 self.add_task_event(*task_id, escalated);
             }
@@ -252,11 +252,11 @@ impl JobSpans {
     }
 
     fn event(&self, name: &str, reason: String, detail: &str, at: Timestamp) -> Event {
-        let detail = (self.content && !detail.is_empty()).then(|| text("anthill.detail", detail));
+        let detail = (self.content && !detail.is_empty()).then(|| string_attribute("anthill.detail", detail));
         Event {
             time_unix_nano: nanoseconds(at),
             name: name.to_owned(),
-            attributes: [text("anthill.reason", reason)]
+            attributes: [string_attribute("anthill.reason", reason)]
                 .into_iter()
                 .chain(detail)
                 .collect(),
@@ -293,9 +293,9 @@ impl JobSpans {
         // If an earlier lead reserved the step, start the span with the current lead, because the step made
         // no progress in between.
         let started = reserved.max(self.lead_started_at);
-        let mut attributes = vec![number("anthill.step", step.seq.into())];
+        let mut attributes = vec![int_attribute("anthill.step", step.seq.into())];
         if step.phase == StepPhase::Review {
-            attributes.push(text("anthill.phase", "review"));
+            attributes.push(string_attribute("anthill.phase", "review"));
         }
         let (name, kind) = match &step.kind {
             StepKind::Model {
@@ -306,29 +306,29 @@ impl JobSpans {
                 let (provider, answered) = model.split_once('/').unwrap_or(("unknown", model.as_str()));
                 let asked = alias.as_deref().unwrap_or(answered);
                 attributes.extend([
-                    text(OPERATION, "chat"),
+                    string_attribute(OPERATION, "chat"),
                     provider_name(provider),
-                    text("gen_ai.request.model", asked),
-                    text("gen_ai.response.model", answered),
+                    string_attribute("gen_ai.request.model", asked),
+                    string_attribute("gen_ai.response.model", answered),
                 ]);
                 if !counted.is_whole() {
-                    attributes.push(text("anthill.usage.counted", counted.as_str()));
+                    attributes.push(string_attribute("anthill.usage.counted", counted.as_str()));
                 }
                 (format!("chat {asked}"), SpanKind::Client)
             }
             StepKind::Tool { call_id, tool, ok } => {
                 attributes.extend([
-                    text(OPERATION, "execute_tool"),
-                    text("gen_ai.tool.name", tool),
-                    text("gen_ai.tool.call.id", call_id.to_string()),
+                    string_attribute(OPERATION, "execute_tool"),
+                    string_attribute("gen_ai.tool.name", tool),
+                    string_attribute("gen_ai.tool.call.id", call_id.to_string()),
                 ]);
                 if !ok {
-                    attributes.push(text(ERROR, "tool_error"));
+                    attributes.push(string_attribute(ERROR, "tool_error"));
                 }
                 (format!("execute_tool {tool}"), SpanKind::Internal)
             }
         };
-        attributes.extend(usage(step.cost, CALL_TOKENS).chain(billing(step.billing())));
+        attributes.extend(usage_attributes(step.cost, CALL_TOKENS).chain(billing_attributes(step.billing())));
         let has_failed = matches!(step.kind, StepKind::Tool { ok: false, .. });
         let span = Span {
             name,
@@ -356,7 +356,10 @@ impl JobSpans {
         let own = self.trace.unanswered(self.job.job_id, self.unanswered);
         self.unanswered += 1;
         let model = self.model_of(task_id);
-        let mut attributes = vec![text(OPERATION, "chat"), text(ERROR, "no_answer")];
+        let mut attributes = vec![
+            string_attribute(OPERATION, "chat"),
+            string_attribute(ERROR, "no_answer"),
+        ];
         attributes.extend(model.map(|model| provider_name(model.provider())));
         // If the critic has its own model, the request may have been for either model.
         let has_one_model = self
@@ -365,7 +368,7 @@ impl JobSpans {
             .as_ref()
             .is_some_and(|spec| spec.review.model.is_none());
         let requested = model.filter(|_| has_one_model).map(ModelName::name);
-        attributes.extend(requested.map(|name| text("gen_ai.request.model", name)));
+        attributes.extend(requested.map(|name| string_attribute("gen_ai.request.model", name)));
         let span = Span {
             name: requested.map_or_else(|| "chat".to_owned(), |name| format!("chat {name}")),
             kind: SpanKind::Client.into(),
@@ -393,23 +396,29 @@ impl JobSpans {
         // Only planner tasks and compensation tasks have no plan node.
         let unplanned = if is_agent { "planner" } else { "compensate" };
         let worker = node.map_or(unplanned, |node| node.role.as_deref().unwrap_or(&node.id));
-        let mut attributes = vec![text("anthill.task.id", task_id.to_string())];
+        let mut attributes = vec![string_attribute("anthill.task.id", task_id.to_string())];
         if is_agent {
-            attributes.extend([text(OPERATION, "invoke_agent"), text("gen_ai.agent.name", worker)]);
+            attributes.extend([
+                string_attribute(OPERATION, "invoke_agent"),
+                string_attribute("gen_ai.agent.name", worker),
+            ]);
             attributes.extend(
                 self.model_of(task_id)
                     .map(|model| provider_name(model.provider())),
             );
         }
-        attributes.extend(node.map(|node| text("anthill.node", &node.id)));
+        attributes.extend(node.map(|node| string_attribute("anthill.node", &node.id)));
         if let Some(task) = task {
-            attributes.push(number(
+            attributes.push(int_attribute(
                 "anthill.attempts",
                 task.attempt.saturating_sub(task.base().attempt).into(),
             ));
-            attributes.extend(usage(task.spent.minus(task.base().spent), TOTAL_TOKENS));
+            attributes.extend(usage_attributes(
+                task.spent.minus(task.base().spent),
+                TOTAL_TOKENS,
+            ));
             let item = task.item.as_ref().filter(|_| self.content);
-            attributes.extend(item.map(|item| text("anthill.item", &item.label)));
+            attributes.extend(item.map(|item| string_attribute("anthill.item", &item.label)));
         }
         let (started, events) = open.map_or((at, Vec::new()), |open| (open.started_at, open.events));
         let span = Span {
@@ -437,20 +446,26 @@ impl JobSpans {
     /// Finishes the job's span.
     fn finish_job(&mut self, outcome: SpanOutcome<'_>, at: Timestamp) -> FinishedSpan {
         let mut attributes = vec![
-            text(OPERATION, "invoke_workflow"),
-            text("gen_ai.conversation.id", self.job.job_id.to_string()),
-            number("anthill.tasks", self.job.tasks.len() as u64),
+            string_attribute(OPERATION, "invoke_workflow"),
+            string_attribute("gen_ai.conversation.id", self.job.job_id.to_string()),
+            int_attribute("anthill.tasks", self.job.tasks.len() as u64),
         ];
         let mut name = "invoke_workflow".to_owned();
         if let Some(spec) = &self.job.spec {
             name = format!("{name} {}", spec.name);
             attributes.extend([
-                text("gen_ai.workflow.name", &spec.name),
-                text("anthill.tenant", spec.tenant.as_str()),
+                string_attribute("gen_ai.workflow.name", &spec.name),
+                string_attribute("anthill.tenant", spec.tenant.as_str()),
             ]);
-            attributes.extend(self.content.then(|| text("anthill.goal", spec.short_goal())));
+            attributes.extend(
+                self.content
+                    .then(|| string_attribute("anthill.goal", spec.short_goal())),
+            );
         }
-        attributes.extend(usage(self.job.spent.minus(self.reported_spending), TOTAL_TOKENS));
+        attributes.extend(usage_attributes(
+            self.job.spent.minus(self.reported_spending),
+            TOTAL_TOKENS,
+        ));
         let span = Span {
             name,
             kind: SpanKind::Internal.into(),
@@ -472,8 +487,8 @@ impl JobSpans {
         mut attributes: Vec<KeyValue>,
         (how, because): SpanOutcome<'_>,
     ) -> FinishedSpan {
-        attributes.push(text("anthill.outcome", how));
-        attributes.extend(because.map(|(reason, _)| text(ERROR, reason.to_string())));
+        attributes.push(string_attribute("anthill.outcome", how));
+        attributes.extend(because.map(|(reason, _)| string_attribute(ERROR, reason.to_string())));
         let detail = because.filter(|_| self.content).map_or("", |(_, detail)| detail);
         let span = Span {
             attributes,
@@ -503,7 +518,7 @@ fn provider_name(provider: &str) -> KeyValue {
     } else {
         provider
     };
-    text("gen_ai.provider.name", name)
+    string_attribute("gen_ai.provider.name", name)
 }
 
 /// Creates a span with its ids, parent, and start and end times.
@@ -541,18 +556,18 @@ const fn nanoseconds(at: Timestamp) -> u64 {
 }
 
 /// Returns the attributes for the non-zero token counts and cost.
-fn usage(cost: Amount, [input, output]: [&str; 2]) -> impl Iterator<Item = KeyValue> {
+fn usage_attributes(cost: Amount, [input, output]: [&str; 2]) -> impl Iterator<Item = KeyValue> {
     let counts = [
         (input, cost.tokens_in),
         (output, cost.tokens_out),
         ("anthill.usage.usd_micro", cost.usd_micro),
     ];
     let counts = counts.into_iter().filter(|(_, count)| *count > 0);
-    counts.map(|(key, count)| number(key, count))
+    counts.map(|(key, count)| int_attribute(key, count))
 }
 
 /// Returns the attributes for a model call's caching, and for the part of its cost that no provider counted.
-fn billing(billing: Billing) -> impl Iterator<Item = KeyValue> {
+fn billing_attributes(billing: Billing) -> impl Iterator<Item = KeyValue> {
     let counts = [
         ("gen_ai.usage.cache_read.input_tokens", billing.tokens_cached),
         (
@@ -564,22 +579,22 @@ fn billing(billing: Billing) -> impl Iterator<Item = KeyValue> {
     let counts = counts.into_iter().filter(|(_, count)| *count > 0);
     let saved = Some(billing.cache_saved_usd_micro).filter(|saved| *saved != 0);
     let saved = saved.map(|saved| attribute("anthill.usage.cache_saved_usd_micro", Value::IntValue(saved)));
-    counts.map(|(key, count)| number(key, count)).chain(saved)
+    counts.map(|(key, count)| int_attribute(key, count)).chain(saved)
 }
 
-pub(super) fn text(key: &str, value: impl Into<String>) -> KeyValue {
+pub(super) fn string_attribute(key: &str, value: impl Into<String>) -> KeyValue {
     attribute(key, Value::StringValue(value.into()))
 }
 
-pub(super) fn texts(key: &str, values: &[&str]) -> KeyValue {
+pub(super) fn string_array_attribute(key: &str, values: &[&str]) -> KeyValue {
     let values = values
         .iter()
-        .filter_map(|value| text(key, *value).value)
+        .filter_map(|value| string_attribute(key, *value).value)
         .collect();
     attribute(key, Value::ArrayValue(ArrayValue { values }))
 }
 
-pub(super) fn number(key: &str, value: u64) -> KeyValue {
+pub(super) fn int_attribute(key: &str, value: u64) -> KeyValue {
     attribute(key, Value::IntValue(i64::try_from(value).unwrap_or(i64::MAX)))
 }
 

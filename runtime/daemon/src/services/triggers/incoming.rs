@@ -99,7 +99,7 @@ impl IncomingWebhooks {
         let delivery = secrets
             .verify(form, &head.headers, &body, self.clock.now())
             .ok_or_else(authentication_error)?;
-        let (event, payload) = event_of(form, &head.headers, &body);
+        let (event, payload) = parse_event(form, &head.headers, &body);
         let is_ping = form == SignatureForm::Github && event == "ping";
         let about: GithubEvent = (form == SignatureForm::Github)
             .then(|| serde_json::from_slice(&payload).ok())
@@ -117,12 +117,13 @@ impl IncomingWebhooks {
         if let Some(key) = trigger.conversation_key(|pointer| label_at(&payload, pointer)) {
             let key = key.map_err(|problem| UserError::new(&codes::REQUEST_INVALID, problem))?;
             let body = format!("{event}\n{}", String::from_utf8_lossy(&payload));
-            let sending = self.send(name, trigger, delivery, key.clone(), body.trim());
+            let sending = self.send_message(name, trigger, delivery, key.clone(), body.trim());
             return Ok(json!({ "job_id": null, "conversation": sending.await?.then_some(key) }));
         }
-        let archive = archive_of(&event, &payload).map_err(|error| UserError::new(&codes::DEFECT, error))?;
+        let archive =
+            build_archive(&event, &payload).map_err(|error| UserError::new(&codes::DEFECT, error))?;
         // Hide the error's details, because the sender is not an operator and they may name local files.
-        self.start(name, trigger, delivery, archive)
+        self.start_job(name, trigger, delivery, archive)
             .await
             .map(|job_id| json!({ "job_id": job_id }))
             .map_err(|problem| {
@@ -154,7 +155,7 @@ impl IncomingWebhooks {
         Ok(())
     }
 
-    async fn send(
+    async fn send_message(
         &self,
         name: &str,
         trigger: &TriggerConfig,
@@ -179,7 +180,7 @@ impl IncomingWebhooks {
             .map_err(failed)
     }
 
-    async fn start(
+    async fn start_job(
         &self,
         name: &str,
         trigger: &TriggerConfig,
@@ -233,7 +234,7 @@ fn label_at(payload: &[u8], pointer: &str) -> Option<String> {
 }
 
 /// Returns the event's type and its payload. GitHub sends JSON, or by default a form with one field.
-fn event_of(form: SignatureForm, headers: &HeaderMap, body: &[u8]) -> (String, Vec<u8>) {
+fn parse_event(form: SignatureForm, headers: &HeaderMap, body: &[u8]) -> (String, Vec<u8>) {
     if form == SignatureForm::Standard {
         let json: Value = serde_json::from_slice(body).unwrap_or_default();
         return (
@@ -256,7 +257,7 @@ fn event_of(form: SignatureForm, headers: &HeaderMap, body: &[u8]) -> (String, V
 }
 
 /// Returns an archive with the payload as its only file, named after the event.
-fn archive_of(event: &str, payload: &[u8]) -> std::io::Result<Vec<u8>> {
+fn build_archive(event: &str, payload: &[u8]) -> std::io::Result<Vec<u8>> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     let is_name = event.len() <= 64
         && event.starts_with(|first: char| first.is_ascii_alphabetic())

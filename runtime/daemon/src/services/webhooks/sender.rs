@@ -73,7 +73,7 @@ pub(crate) struct WebhookService {
 
 impl WebhookService {
     /// Reads the URL and the secrets of an endpoint.
-    pub(super) async fn target(&self, config: &WebhookConfig) -> Result<(Url, WebhookSecrets), String> {
+    pub(super) async fn load_target(&self, config: &WebhookConfig) -> Result<(Url, WebhookSecrets), String> {
         let vault = Arc::clone(&self.vault);
         let url = match config.url.parse::<SecretRef>() {
             Ok(secret) => tokio::task::spawn_blocking(move || vault.value(&secret))
@@ -82,7 +82,7 @@ impl WebhookService {
             Err(_) => config.url.clone(),
         };
         Ok((
-            WebhookConfig::checked_url(&url, &self.network)?,
+            WebhookConfig::parse_allowed_url(&url, &self.network)?,
             WebhookSecrets::read(&self.vault, &config.secrets, SignatureForm::Standard).await?,
         ))
     }
@@ -185,7 +185,7 @@ pub(super) async fn run(
 }
 
 /// Returns the rows of an endpoint's retries, the earliest due first.
-pub(super) async fn retries(
+pub(super) async fn list_retries(
     control: &dyn ControlStore,
     name: &str,
     rows_max: usize,
@@ -206,7 +206,7 @@ impl EndpointSender<'_> {
     async fn run(mut self) {
         let mut has_warned = false;
         loop {
-            let round = self.round().await;
+            let round = self.run_round().await;
             if let Err(error) = &round {
                 if !has_warned {
                     warn!(endpoint = self.name, %error, "cannot send to a webhook endpoint; retrying");
@@ -231,7 +231,7 @@ impl EndpointSender<'_> {
     }
 
     /// Handles the messages of one scan, and the due retries.
-    async fn round(&mut self) -> Result<(), StoreError> {
+    async fn run_round(&mut self) -> Result<(), StoreError> {
         if self.saved.0 == 0 {
             self.load().await?;
         }
@@ -325,7 +325,7 @@ impl EndpointSender<'_> {
         if self.retry_at.is_none_or(|at| at > now) {
             return Ok(());
         }
-        let mut due = retries(&**control, self.name, RETRIES_MAX).await?;
+        let mut due = list_retries(&**control, self.name, RETRIES_MAX).await?;
         // If the first retry is already due, the next round lists the retries again.
         self.retry_at = due.first().map(due_time);
         due.retain(|row| due_time(row) <= now);
@@ -351,7 +351,7 @@ impl EndpointSender<'_> {
 
     /// Attempts each delivery, and stores a retry for each that fails.
     async fn deliver(&mut self, deliveries: Vec<WebhookDelivery>) -> Result<(), StoreError> {
-        let target = self.service.target(self.config).await;
+        let target = self.service.load_target(self.config).await;
         let outcomes = join_all(
             deliveries
                 .iter()

@@ -59,15 +59,15 @@ fn metrics_page_reports_process_health() {
         ..told()
     };
     let check = |part: &str| {
-        let page = page(&told.metrics, &told.vitals);
+        let page = render_metrics(&told.metrics, &told.vitals);
         assert!(page.contains(part), "`{part}` is missing in\n{page}");
     };
     ::metrics::with_local_recorder(&recorder, || {
         metrics::describe();
         check("\nanthill_daemon_ready 0\n");
-        told.vitals.opened();
+        told.vitals.set_running();
         check("\nanthill_daemon_ready 1\n");
-        told.vitals.draining();
+        told.vitals.set_stopping();
         check("\nanthill_daemon_ready 0\n");
         check("\nanthill_daemon_build_info{version=\"");
         check("\nprocess_max_fds ");

@@ -26,7 +26,7 @@ pub(crate) fn detect_delimiter(text: &str) -> u8 {
         return delimiter;
     }
     let fit = |delimiter: &u8| {
-        let mut counts: Vec<usize> = sample(text, 0, *delimiter).1.iter().map(Vec::len).collect();
+        let mut counts: Vec<usize> = sample_rows(text, 0, *delimiter).1.iter().map(Vec::len).collect();
         counts.retain(|cells| *cells > 1);
         counts.sort_unstable();
         let equal = counts.chunk_by(usize::eq).map(<[usize]>::len).max();
@@ -39,14 +39,14 @@ pub(crate) fn detect_delimiter(text: &str) -> u8 {
 /// Returns the offset at which the table starts, after any title rows, and the offset at which its header
 /// ends if that has two rows (otherwise 0).
 pub(super) fn table_start(text: &str, start: usize, delimiter: u8) -> (usize, usize) {
-    let (starts, rows) = sample(text, start, delimiter);
+    let (starts, rows) = sample_rows(text, start, delimiter);
     let header = header::find(&rows);
     let end = starts.get(header.end).filter(|_| header.len() > 1);
     (*starts.get(header.start).unwrap_or(&start), *end.unwrap_or(&0))
 }
 
 /// Returns the start offsets and cells of the first non-empty rows.
-fn sample(text: &str, start: usize, delimiter: u8) -> (Vec<usize>, Vec<Vec<String>>) {
+fn sample_rows(text: &str, start: usize, delimiter: u8) -> (Vec<usize>, Vec<Vec<String>>) {
     let text = &text[..text.floor_char_boundary(SAMPLE_BYTES)];
     let mut rows = Vec::new();
     let mut row = (start, Vec::new());

@@ -10,7 +10,7 @@ use crate::render::TextRange;
 const RAW_TEXT_ELEMENTS: &[&str] = &["title", "textarea", "iframe", "noembed", "noframes", "xmp"];
 
 /// Returns the text with unclosed markup, PHP and CDATA delimiters masked. The length is unchanged.
-pub(super) fn masked(text: &str) -> Cow<'_, [u8]> {
+pub(super) fn mask_unclosed(text: &str) -> Cow<'_, [u8]> {
     let mut bytes = Cow::Borrowed(text.as_bytes());
     // The tokenizer normalizes carriage returns, which affects offsets. A space is equivalent and has the same length.
     if memchr::memchr(b'\r', &bytes).is_some() {

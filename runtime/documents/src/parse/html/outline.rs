@@ -18,7 +18,7 @@ use html5gum::emitters::callback::{Callback, CallbackEmitter, CallbackEvent};
 use html5gum::{Emitter, ForwardingEmitter, Span, State, Tokenizer};
 
 use super::element::{self, CellSpan, ElementKind};
-use super::mask::{self, masked};
+use super::mask::{self, mask_unclosed};
 use super::tree::{self, DomNodeId, DomSink, DomTree, NO_NODE, TextPlacement, TextVisibility};
 use crate::render::TextRange;
 
@@ -105,7 +105,7 @@ impl<'a> MarkupOutline<'a> {
     /// Parses a whole page, or a segment with the inherited context `around`. Only a whole page is checked for having
     /// little text.
     pub(crate) fn new(text: &'a str, dialect: MarkupDialect, around: Option<&MarkupContext>) -> Self {
-        let mut bytes = masked(text);
+        let mut bytes = mask_unclosed(text);
         let mut work = 0;
         let mut outline = Self::build(&bytes, dialect, around);
         for _ in 0..UNFINISHED_MAX {
@@ -390,7 +390,7 @@ impl<'a> OutlineBuilder<'a> {
     }
 
     /// Returns whether the current element is in SVG or `MathML`, and its depth.
-    fn innermost(&self) -> (bool, u32) {
+    fn innermost_element(&self) -> (bool, u32) {
         let Some(builder) = &self.builder else {
             return (false, 0);
         };
@@ -403,7 +403,7 @@ impl<'a> OutlineBuilder<'a> {
     /// Whether an element would nest too deeply. Raw text elements in HTML content are always accepted, because the
     /// tree builder determines where their text ends.
     fn is_too_deep(&self, name: &str) -> bool {
-        let (is_drawing, depth) = self.innermost();
+        let (is_drawing, depth) = self.innermost_element();
         depth >= DEPTH_MAX && (is_drawing || !is_raw_text_element(name))
     }
 
@@ -442,7 +442,7 @@ impl<'a> OutlineBuilder<'a> {
     fn open_inline(&mut self, started: Tag) {
         let is_hidden = self.dialect != MarkupDialect::Xml && tree::is_hidden(&started.attrs);
         // Links are valid in SVG. Other formatting elements end an unclosed SVG element, as `<br>` does.
-        if !matches!(&*started.name, "a" | "font") && self.innermost().0 {
+        if !matches!(&*started.name, "a" | "font") && self.innermost_element().0 {
             let line_break = local_name!("br");
             self.process_tag(tag(TagKind::StartTag, line_break, Vec::new(), SelfClosing::No));
         }
@@ -488,7 +488,7 @@ impl<'a> OutlineBuilder<'a> {
         for (item, node) in texts.zip(&tree.text_nodes) {
             item.node = *node;
         }
-        hide(&mut items, std::mem::take(&mut self.hidden));
+        hide_items(&mut items, std::mem::take(&mut self.hidden));
         MarkupOutline {
             text: Cow::Borrowed(""),
             items,
@@ -618,7 +618,7 @@ fn span_attribute(attributes: &[Attribute], name: &str) -> u16 {
 }
 
 /// Marks the items in these index ranges as hidden. The ranges may overlap.
-fn hide(items: &mut [MarkupItem], mut stretches: Vec<(usize, usize)>) {
+fn hide_items(items: &mut [MarkupItem], mut stretches: Vec<(usize, usize)>) {
     stretches.sort_unstable();
     let mut done = 0;
     for (begin, end) in stretches {

@@ -140,7 +140,7 @@ impl OpenRow {
     pub(super) fn start_cell(&mut self, span: CellSpan, page: &mut PassageWriter) {
         self.end_cell(page);
         while self.above.0.contains_key(&self.row.next_column()) {
-            self.cover_column(page);
+            self.fill_merged_column(page);
         }
         self.open_cell_span = Some(span);
     }
@@ -148,7 +148,7 @@ impl OpenRow {
     pub(super) fn end(mut self, page: &mut PassageWriter) {
         self.end_cell(page);
         while self.above.0.range(self.row.next_column()..).next().is_some() {
-            self.cover_column(page);
+            self.fill_merged_column(page);
         }
         table::end_row(self.row, self.kind, page);
     }
@@ -181,7 +181,7 @@ impl OpenRow {
     }
 
     /// Fills the next column with the merged cell that covers it, if any.
-    fn cover_column(&mut self, page: &mut PassageWriter) {
+    fn fill_merged_column(&mut self, page: &mut PassageWriter) {
         let column = self.row.next_column();
         let (text, rows) = self.above.0.remove(&column).unwrap_or_default();
         if rows > 1 {

@@ -146,7 +146,7 @@ impl DomSink {
                 *text = number;
             }
         }
-        let revealed = find_content_menus(&nodes);
+        let revealed = find_content_navs(&nodes);
         DomTree {
             placements: compute_placements(&nodes, &revealed),
             names: nodes.iter().map(|entry| entry.name.local.clone()).collect(),
@@ -179,7 +179,7 @@ impl DomTree {
 
 /// Returns for each node whether it is a `<nav>` that must be read, because it is unclosed or contains the page's main
 /// content.
-fn find_content_menus(nodes: &[DomNode]) -> Vec<bool> {
+fn find_content_navs(nodes: &[DomNode]) -> Vec<bool> {
     let mut holds_page = vec![false; nodes.len()];
     for entry in nodes {
         if !matches!(

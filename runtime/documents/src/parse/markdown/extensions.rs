@@ -121,7 +121,7 @@ impl ExtensionRewriter<'_> {
             return;
         }
         if std::mem::take(&mut self.starts_block) && self.indented != IndentMode::Code {
-            self.nest(indent);
+            self.indent_as_list(indent);
         }
         if let Some(title) = admonition_title(content) {
             self.fill(start..start + title.start, FILLER);
@@ -139,7 +139,7 @@ impl ExtensionRewriter<'_> {
 
     /// Overwrites an indentation of four or more spaces with nested list markers (`- - `), so that the parser reads the
     /// content as prose instead of as a code block.
-    fn nest(&mut self, indent: Range<usize>) {
+    fn indent_as_list(&mut self, indent: Range<usize>) {
         let is_spaces = self.bytes[indent.clone()].iter().all(|byte| *byte == b' ');
         if is_spaces && (4..=INDENT_MAX).contains(&indent.len()) {
             for at in (indent.start..indent.end - 1).step_by(2) {

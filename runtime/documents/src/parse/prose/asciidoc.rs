@@ -97,7 +97,7 @@ impl AsciiDocTable {
             let mut rest = line;
             let mut cells = 0;
             while let Some(at) = next_cell(rest) {
-                let before = without_format(&rest[..at]);
+                let before = strip_cell_format(&rest[..at]);
                 page.current.push_str(before, start + line.len() - rest.len());
                 row = Some(self.start_cell(row, page));
                 rest = &rest[at + 1..];
@@ -154,7 +154,7 @@ fn next_cell(text: &str) -> Option<usize> {
 }
 
 /// Strips the next cell's format specifier, such as the `a` of `a|` or the `^` of `^|`, from the preceding text.
-fn without_format(text: &str) -> &str {
+fn strip_cell_format(text: &str) -> &str {
     let (before, format) = text.rsplit_once(' ').unwrap_or(("", text));
     let style = format.trim_start_matches(['<', '^', '>', '.']);
     let is_format = matches!(style, "" | "a" | "d" | "e" | "h" | "l" | "m" | "s");

@@ -1,6 +1,6 @@
 //! reStructuredText literal blocks, code directives, admonitions and list tables.
 
-use super::{BlockExtent, BlockStart, ProseBlock, end_of_indented, indent, is_blank, push_tail};
+use super::{BlockExtent, BlockStart, ProseBlock, indent, indented_block_len, is_blank, push_tail};
 use crate::parse::PassageWriter;
 use crate::parse::lines::{Line, LineReader};
 use crate::parse::markdown::is_admonition;
@@ -32,7 +32,7 @@ pub(crate) struct ListTable {
 }
 
 /// Returns the name of the directive that a line starts, and the rest of the line.
-fn directive(line: &str) -> Option<(&str, &str)> {
+fn parse_directive(line: &str) -> Option<(&str, &str)> {
     let (name, rest) = line.trim_start().strip_prefix(".. ")?.split_once("::")?;
     Some((name.trim(), rest))
 }
@@ -47,7 +47,7 @@ pub(super) fn block_start(lines: &[Line<'_>], page: &mut PassageWriter) -> Optio
         });
     }
     let (name, title) =
-        directive(line).filter(|(name, _)| *name == "list-table" || CODE_DIRECTIVES.contains(name))?;
+        parse_directive(line).filter(|(name, _)| *name == "list-table" || CODE_DIRECTIVES.contains(name))?;
     let directive_indent = indent(line);
     let options = lines[1..].iter().map(|(_, line)| *line);
     let options: Vec<&str> = options
@@ -108,7 +108,7 @@ pub(super) fn literal_after(lines: &[Line<'_>]) -> Option<BlockStart> {
 /// Adds a line of prose, omitting link targets and admonition markers.
 pub(super) fn push_line((start, line): Line<'_>, prose: &mut LineReader, page: &mut PassageWriter) {
     let content = line.trim();
-    let shown = match directive(line) {
+    let shown = match parse_directive(line) {
         Some((name, rest)) if is_admonition(name) => rest,
         None if content.starts_with(".. _") && content.ends_with(':') => &line[line.trim_end().len()..],
         _ => line,
@@ -118,7 +118,7 @@ pub(super) fn push_line((start, line): Line<'_>, prose: &mut LineReader, page: &
 
 impl ListTable {
     pub(super) fn read(&mut self, lines: &[Line<'_>], page: &mut PassageWriter) -> BlockExtent {
-        let end = end_of_indented(lines, self.directive_indent, page);
+        let end = indented_block_len(lines, self.directive_indent, page);
         let mut row = RowBuilder::starting_at(self.column);
         for (start, line) in lines[..end.unwrap_or(lines.len())].iter().copied() {
             let mut content = line.trim_start();

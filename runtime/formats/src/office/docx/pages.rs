@@ -2,7 +2,7 @@
 //! the page breaks are known.
 
 use anthill_contracts::ports::extractor::DocumentPart;
-use anthill_text::line::shortened;
+use anthill_text::line::shorten;
 
 use crate::limits::Result;
 use crate::text::{TextBlock, TextBuilder, one_line};
@@ -38,7 +38,7 @@ pub(super) fn reliable_break(blocks: &[TextBlock], page_count: Option<usize>) ->
             }
             TextBlock::Table(rows) => {
                 for row in rows {
-                    rendered += breaks(row, RENDERED_BREAK);
+                    rendered += count_breaks(row, RENDERED_BREAK);
                     measure(&row.concat());
                 }
             }
@@ -55,7 +55,7 @@ pub(super) fn write_by_page(blocks: &[TextBlock], mark: char, text: &mut TextBui
     let mut page = 1_u32;
     let mut turn = |count: usize, text: &mut TextBuilder| {
         page = page.saturating_add(u32::try_from(count).unwrap_or(u32::MAX));
-        text.locate(DocumentPart::Page(page));
+        text.set_location(DocumentPart::Page(page));
     };
     let leading = |content: &str| {
         content[..content.len() - content.trim_start().len()]
@@ -67,7 +67,7 @@ pub(super) fn write_by_page(blocks: &[TextBlock], mark: char, text: &mut TextBui
         match block {
             TextBlock::Heading(level, content) => {
                 turn(leading(content), text);
-                text.heading(*level, content)?;
+                text.write_heading(*level, content)?;
                 turn(content.trim_start().matches(mark).count(), text);
             }
             TextBlock::Paragraph(content) => {
@@ -77,7 +77,7 @@ pub(super) fn write_by_page(blocks: &[TextBlock], mark: char, text: &mut TextBui
                     if is_started {
                         text.continue_paragraph(piece)?;
                     } else {
-                        text.paragraph(piece)?;
+                        text.write_paragraph(piece)?;
                         is_started = !one_line(piece).is_empty();
                     }
                 }
@@ -87,8 +87,8 @@ pub(super) fn write_by_page(blocks: &[TextBlock], mark: char, text: &mut TextBui
                 for row in rows {
                     let before = row.first().map_or(0, |cell| leading(cell));
                     turn(before, text);
-                    text.row(row)?;
-                    turn(breaks(row, mark) - before, text);
+                    text.write_row(row)?;
+                    turn(count_breaks(row, mark) - before, text);
                 }
             }
         }
@@ -107,28 +107,28 @@ pub(super) fn write_by_section(blocks: &[TextBlock], text: &mut TextBuilder) -> 
             TextBlock::Heading(_, content) | TextBlock::Paragraph(content) if content.trim().is_empty() => {}
             TextBlock::Heading(_, title) => {
                 is_in_section = true;
-                text.locate(DocumentPart::Named(format!(
+                text.set_location(DocumentPart::Named(format!(
                     "section {}",
-                    shortened(&one_line(title), 60)
+                    shorten(&one_line(title), 60)
                 )));
             }
             _ if is_in_section => {}
             TextBlock::Paragraph(_) => {
                 paragraphs += 1;
-                text.locate(DocumentPart::Named(format!("paragraph {paragraphs}")));
+                text.set_location(DocumentPart::Named(format!("paragraph {paragraphs}")));
             }
             TextBlock::Table(_) => {
                 tables += 1;
-                text.locate(DocumentPart::Named(format!("table {tables}")));
+                text.set_location(DocumentPart::Named(format!("table {tables}")));
             }
         }
-        text.blocks(std::slice::from_ref(block))?;
+        text.write_blocks(std::slice::from_ref(block))?;
     }
     Ok(())
 }
 
 /// Counts the page breaks in a table row. Word records a break in each cell of a row that it splits.
-fn breaks(row: &[String], mark: char) -> usize {
+fn count_breaks(row: &[String], mark: char) -> usize {
     row.iter()
         .map(|cell| cell.matches(mark).count())
         .max()

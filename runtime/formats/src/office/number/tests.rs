@@ -25,7 +25,7 @@ fn numbers_look_as_in_the_spreadsheet() {
         (1500.0, "#,##0,", "1500"),
     ];
     for (value, code, expected) in cases {
-        assert_eq!(formatted(value, code), expected, "{code}");
+        assert_eq!(apply_format(value, code), expected, "{code}");
     }
 }
 
@@ -42,6 +42,6 @@ fn dates_are_iso_8601() {
         (ExcelDateTime::new(1.5, TimeDelta, false), "36:00:00"),
     ];
     for (value, expected) in cases {
-        assert_eq!(date(value), expected);
+        assert_eq!(format_date(value), expected);
     }
 }

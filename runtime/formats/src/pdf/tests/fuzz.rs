@@ -27,7 +27,7 @@ fn content() {
         let mut budget = ByteBudget::new(MIB);
         let mut interpreter = Interpreter::new(&document, &mut budget);
         for page in pages(&document).into_iter().flatten() {
-            drop(interpreter.page(page));
+            drop(interpreter.read_page(page));
         }
         assert!(read("a.pdf", &bytes).expect("a text").contains("Sentinel"));
     });

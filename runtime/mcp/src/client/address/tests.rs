@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn urls_with_credentials_or_plain_http_hostnames_are_rejected() {
-    let checked = |url| endpoint(url, &NetworkRules::default()).map(String::from);
+    let checked = |url| parse_endpoint(url, &NetworkRules::default()).map(String::from);
     assert_eq!(
         checked("http://localhost:3000/mcp").as_deref(),
         Ok("http://127.0.0.1:3000/mcp")

@@ -8,8 +8,8 @@ use anthill_text::network::NetworkRules;
 use reqwest::Url;
 use rmcp::transport::auth::{OAuthHttpClient, OAuthHttpClientFuture, OAuthHttpRequest};
 
-use crate::client::Ports;
-use crate::client::address::endpoint;
+use crate::client::ClientDependencies;
+use crate::client::address::parse_endpoint;
 
 const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
 
@@ -21,11 +21,11 @@ pub(super) struct OAuthRequests {
 }
 
 impl OAuthRequests {
-    pub(super) fn new(ports: &Ports, server: &Url) -> Result<Self, String> {
+    pub(super) fn new(ports: &ClientDependencies, server: &Url) -> Result<Self, String> {
         Ok(Self {
             client: (ports.http)(&ports.network, None)?,
             rules: ports.network.clone(),
-            server: endpoint(server.as_str(), &ports.network)?,
+            server: parse_endpoint(server.as_str(), &ports.network)?,
         })
     }
 }
@@ -74,7 +74,7 @@ fn normalize(response: &mut axum::http::Response<Vec<u8>>) {
 /// Checks a URL that a server supplied. If its host is an IP address other than the MCP server's, it must use
 /// HTTPS, and the address must be public or in `network.private`.
 fn check_url(text: &str, server: &Url, rules: &NetworkRules) -> Result<Url, String> {
-    let url = endpoint(text, rules).map_err(|problem| format!("the authorization server {problem}"))?;
+    let url = parse_endpoint(text, rules).map_err(|problem| format!("the authorization server {problem}"))?;
     match url
         .host_str()
         .unwrap_or_default()

@@ -9,7 +9,7 @@ fn too_many_blocks_are_rejected() {
     let mut stream = AnthropicStream::default();
     let mut begin = |index: usize| {
         let text = json!({ "type": "text", "text": "x" });
-        stream.block_start(index as u64, &text, &mut |_| {})
+        stream.handle_block_start(index as u64, &text, &mut |_| {})
     };
     for index in 0..BLOCKS_MAX {
         begin(index).expect("there is room");

@@ -55,7 +55,7 @@ fn the_number_of_doublings_is_limited() {
 
 #[test]
 fn waits_are_spread_over_the_whole_range() {
-    let waits: Vec<Duration> = (0..200).map(|_| backoff().wait(2, None)).collect();
+    let waits: Vec<Duration> = (0..200).map(|_| backoff().delay(2, None)).collect();
     assert!(waits.iter().all(|wait| *wait <= Duration::from_millis(200)));
     assert!(waits.iter().any(|wait| *wait < Duration::from_millis(50)));
     assert!(waits.iter().any(|wait| *wait > Duration::from_millis(150)));
@@ -65,10 +65,10 @@ fn waits_are_spread_over_the_whole_range() {
 fn waits_honor_retry_after_up_to_the_maximum() {
     let asked = Duration::from_millis(500);
     for _ in 0..50 {
-        let wait = backoff().wait(1, Some(asked));
+        let wait = backoff().delay(1, Some(asked));
         assert!((500..=550).contains(&wait.as_millis()), "{wait:?}");
     }
-    assert_eq!(backoff().wait(1, Some(Duration::MAX)), Duration::from_secs(1));
+    assert_eq!(backoff().delay(1, Some(Duration::MAX)), Duration::from_secs(1));
 }
 
 #[test]

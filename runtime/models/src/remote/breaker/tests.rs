@@ -39,7 +39,7 @@ fn opens_when_most_recent_attempts_failed() {
 fn stays_closed_if_the_provider_never_responded() {
     assert_eq!(failures(&mut CircuitBreaker::default(), 1000), 1000);
     let mut trusted = CircuitBreaker::default();
-    trusted.trust();
+    trusted.assume_reachable();
     assert_eq!(failures(&mut trusted, 1000), WINDOW_SIZE / 2, "but not for ever");
 }
 
@@ -74,10 +74,10 @@ fn single_probes_back_off_until_enough_succeed() {
     let mut now = Duration::ZERO;
     let mut waits = Vec::new();
     for _ in 0..6 {
-        waits.push(breaker.wait(now).as_secs());
-        now += breaker.wait(now);
+        waits.push(breaker.wait_time(now).as_secs());
+        now += breaker.wait_time(now);
         assert_eq!(breaker.start_attempt(), AttemptKind::Probe);
-        assert_eq!(breaker.wait(now), Duration::MAX, "one at a time");
+        assert_eq!(breaker.wait_time(now), Duration::MAX, "one at a time");
         // What went out before the outage decides nothing.
         assert!(!breaker.record_success(AttemptKind::Normal));
         assert!(!breaker.record_failure(now, AttemptKind::Probe, "HTTP 500".to_owned()));
@@ -85,10 +85,10 @@ fn single_probes_back_off_until_enough_succeed() {
     let longest = PROBE_WAIT_MAX.as_secs();
     assert_eq!(waits, [1, 2, 4, 8, longest, longest]);
 
-    now += breaker.wait(now);
+    now += breaker.wait_time(now);
     breaker.start_attempt();
     breaker.abandon_probe();
-    assert_eq!(breaker.wait(now), Duration::ZERO, "another one may go out");
+    assert_eq!(breaker.wait_time(now), Duration::ZERO, "another one may go out");
     for answer in 1..=SUCCESSES_TO_CLOSE {
         assert_eq!(breaker.start_attempt(), AttemptKind::Probe);
         assert_eq!(
@@ -97,7 +97,7 @@ fn single_probes_back_off_until_enough_succeed() {
         );
     }
     assert_eq!(
-        (breaker.wait(now), breaker.start_attempt()),
+        (breaker.wait_time(now), breaker.start_attempt()),
         (Duration::ZERO, AttemptKind::Normal)
     );
 }
@@ -109,7 +109,7 @@ fn probing_defers_to_peers_for_a_limited_time() {
         breaker.record_success(AttemptKind::Normal);
         failures(&mut breaker, WINDOW_SIZE);
         breaker.apply_peer_reports(Duration::ZERO, Some(turn));
-        assert_eq!(breaker.wait(Duration::ZERO), expected, "{turn:?}");
+        assert_eq!(breaker.wait_time(Duration::ZERO), expected, "{turn:?}");
         assert_eq!(breaker.time_until_probe(Duration::ZERO), Some(PROBE_WAIT_FIRST));
     };
     check(Duration::ZERO, PROBE_WAIT_FIRST);
@@ -123,7 +123,7 @@ fn peer_reported_outage_is_verified_by_a_probe() {
     let mut breaker = CircuitBreaker::default();
     breaker.record_success(AttemptKind::Normal);
     breaker.apply_peer_reports(Duration::ZERO, told);
-    assert_eq!(breaker.wait(Duration::ZERO), UNCONFIRMED_DEFERRAL_MAX);
+    assert_eq!(breaker.wait_time(Duration::ZERO), UNCONFIRMED_DEFERRAL_MAX);
     assert_eq!(
         breaker.time_until_probe(Duration::ZERO),
         None,
@@ -134,13 +134,13 @@ fn peer_reported_outage_is_verified_by_a_probe() {
     assert!(breaker.record_success(AttemptKind::Probe), "one answer is enough");
     breaker.apply_peer_reports(UNCONFIRMED_DEFERRAL_MAX, told);
     assert_eq!(
-        breaker.wait(UNCONFIRMED_DEFERRAL_MAX),
+        breaker.wait_time(UNCONFIRMED_DEFERRAL_MAX),
         Duration::ZERO,
         "it has been wrong"
     );
 
     breaker.apply_peer_reports(PEER_REPORT_COOLDOWN, told);
-    assert_eq!(breaker.wait(PEER_REPORT_COOLDOWN), UNCONFIRMED_DEFERRAL_MAX);
+    assert_eq!(breaker.wait_time(PEER_REPORT_COOLDOWN), UNCONFIRMED_DEFERRAL_MAX);
     breaker.apply_peer_reports(PEER_REPORT_COOLDOWN, None);
     assert_eq!(breaker.outage(), None, "the others have taken it back");
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{ContentBuffer, DEPTH_MAX, THOUGHTS_BEGIN, THOUGHTS_BYTES_MAX};
+use super::{ContentBuffer, DEPTH_MAX, REASONING_BYTES_MAX, REASONING_OPEN_TAG};
 
 fn content(pieces: &[Value]) -> (ContentBuffer, String) {
     let mut content = ContentBuffer::default();
@@ -25,7 +25,7 @@ fn text_parts_are_joined_without_reasoning() {
         json!(5),
     ]);
     assert_eq!((content.text.as_str(), heard.as_str()), ("abcde", "abcde"));
-    assert_eq!(content.thought_bytes(), 4);
+    assert_eq!(content.reasoning_bytes(), 4);
     assert!(!content.refused);
     assert_eq!(content.into_text(), "abcde");
 }
@@ -53,22 +53,22 @@ fn parts_nested_too_deeply_are_dropped() {
     }
     let (mut deepest, _) = content(std::slice::from_ref(&deep));
     deepest.push_reasoning(&deep);
-    assert_eq!((deepest.text.as_str(), deepest.thought_bytes()), ("x", 1));
+    assert_eq!((deepest.text.as_str(), deepest.reasoning_bytes()), ("x", 1));
     let below = json!([deep]);
     let (mut beyond, _) = content(std::slice::from_ref(&below));
     beyond.push_reasoning(&below);
-    assert_eq!((beyond.text.as_str(), beyond.thought_bytes()), ("", 0));
+    assert_eq!((beyond.text.as_str(), beyond.reasoning_bytes()), ("", 0));
 }
 
 #[test]
 fn stored_reasoning_is_limited() {
     let mut content = ContentBuffer::default();
-    let long = json!("t".repeat(THOUGHTS_BYTES_MAX));
+    let long = json!("t".repeat(REASONING_BYTES_MAX));
     content.push_reasoning(&long);
     content.push_reasoning(&long);
-    assert_eq!(content.thought_bytes(), 2 * THOUGHTS_BYTES_MAX as u64);
+    assert_eq!(content.reasoning_bytes(), 2 * REASONING_BYTES_MAX as u64);
     assert_eq!(
         content.into_text().len(),
-        THOUGHTS_BEGIN.len() + THOUGHTS_BYTES_MAX
+        REASONING_OPEN_TAG.len() + REASONING_BYTES_MAX
     );
 }

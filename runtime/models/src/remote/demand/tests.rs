@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::{FleetDemand, RequestRateMeter, rounded};
+use super::{FleetDemand, RequestRateMeter, round_rate};
 
 #[test]
 fn a_rate_is_shared_by_demand() {
@@ -34,7 +34,7 @@ fn an_idle_nodes_demand_decays_to_zero() {
         sent.record(Duration::from_secs(second));
     }
     let check = |second: u64, waiting: f64, expected: RangeInclusive<u32>| {
-        let wanted = rounded(sent.per_minute(Duration::from_secs(second), waiting));
+        let wanted = round_rate(sent.per_minute(Duration::from_secs(second), waiting));
         assert!(expected.contains(&wanted), "{second}: {wanted}");
     };
     check(59, 0.0, 57..=66);

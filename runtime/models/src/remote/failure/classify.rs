@@ -85,7 +85,8 @@ const LENGTH_WORDS: [&str; 13] = [
 ];
 
 /// Phrases that indicate that a single request exceeds the per-minute limit, so that waiting cannot help.
-const ABOVE_RATE_WORDS: [&str; 3] = ["request too large", "must be reduced", "reduce your message size"];
+const OVERSIZED_REQUEST_WORDS: [&str; 3] =
+    ["request too large", "must be reduced", "reduce your message size"];
 
 /// Codes of an unknown model.
 const MODEL_CODES: [&str; 7] = [
@@ -273,7 +274,7 @@ pub(super) fn is_rate_limit(status: Option<u16>, body: &ProviderErrorBody) -> bo
 /// rate limit. An error whose message says to wait is transient even if it mentions plans or billing.
 fn classify_limit(body: &ProviderErrorBody, code: &str, words: &str) -> FailureKind {
     let has = |text: &str, parts: &[&str]| parts.iter().any(|part| text.contains(part));
-    if has(code, &LENGTH_CODES) || has(words, &ABOVE_RATE_WORDS) || request_exceeds_limit(words) {
+    if has(code, &LENGTH_CODES) || has(words, &OVERSIZED_REQUEST_WORDS) || request_exceeds_limit(words) {
         return FailureKind::TooLong;
     }
     if has(code, &CAP_CODES) || (has(words, &CAP_WORDS) && !has(words, &WAIT_WORDS)) {

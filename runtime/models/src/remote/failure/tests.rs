@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 use super::FailureKind::{Account, Filtered, Key, ModelMissing, Refused, TooLong, Transient, WrongEndpoint};
 use super::{
-    AttemptFailure, CODE_BYTES_MAX, DETAIL_CHARS_MAX, FailureKind, ProviderErrorBody, is_code, shorten,
+    AttemptFailure, CODE_BYTES_MAX, DETAIL_CHARS_MAX, FailureKind, ProviderErrorBody, is_code,
+    truncate_detail,
 };
 
 fn of(status: u16, body: &str) -> AttemptFailure {
@@ -398,8 +399,8 @@ fn an_embedded_error_keeps_its_status() {
 
 #[test]
 fn messages_are_truncated_at_char_boundaries() {
-    assert_eq!(shorten("short"), "short");
-    let short = shorten(&"漢".repeat(DETAIL_CHARS_MAX + 5));
+    assert_eq!(truncate_detail("short"), "short");
+    let short = truncate_detail(&"漢".repeat(DETAIL_CHARS_MAX + 5));
     assert_eq!(short.chars().count(), DETAIL_CHARS_MAX + 1);
     assert!(short.ends_with('…'));
 }

@@ -75,7 +75,7 @@ async fn requests_share_one_run_and_one_renewal() {
         bed.command.discard(&rejected);
         assert_eq!(bed.key_at(300).await.as_deref(), Ok("key3"));
     }
-    bed.command.make_due();
+    bed.command.force_renewal();
     assert_eq!(bed.key_at(300).await.as_deref(), Ok("key4"));
 }
 

@@ -62,7 +62,7 @@ fn negotiate(
         assert_eq!(limits, [&json!(sent.limit)]);
         assert!(sent.limit <= request.answer_tokens_max);
         let Some(failure) = server(&sent) else {
-            *known = negotiation.learned().unwrap_or_else(|| known.clone());
+            *known = negotiation.learned_dialect().unwrap_or_else(|| known.clone());
             return Ok(sent);
         };
         negotiation.adapt(failure, request, &sent)?;
@@ -314,7 +314,7 @@ fn a_busy_failing_or_charged_try_changes_nothing() {
     for failure in [
         refusal(429, message),
         refusal(500, message),
-        refusal(400, message).accepted(),
+        refusal(400, message).mark_accepted(),
     ] {
         let server = |sent: &PreparedRequest| sent.body.get("stream_options").map(|_| failure.clone());
         assert_eq!(

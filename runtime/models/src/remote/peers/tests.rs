@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anthill_contracts::job::budget::Millis;
-use anthill_contracts::ports::fleet::{ProviderNews, ProviderPace};
+use anthill_contracts::ports::fleet::{ProviderRateLimit, ProviderReport};
 
 use super::{
     MEMBERS_MAX, PROBE_STAGGER, PeerModelStatus, PeerReports, ProviderAccount, REPORT_INTERVAL,
@@ -13,8 +13,8 @@ use super::{
 
 const START: Duration = Duration::from_hours(1);
 
-fn news(about: u64) -> ProviderNews {
-    ProviderNews {
+fn news(about: u64) -> ProviderReport {
+    ProviderReport {
         about,
         wanted: 6,
         pace: None,
@@ -35,21 +35,21 @@ fn lowest_node_probes_first_and_peer_reports_expire() {
             peers.receive(
                 START,
                 from,
-                vec![ProviderNews {
+                vec![ProviderReport {
                     closed_for,
                     ..news(7)
                 }],
             );
         }
-        assert_eq!(peers.status_of(7, START).probe_at, expected, "{closed:?}");
-        assert_eq!(peers.status_of(7, START).demands.len(), 2);
+        assert_eq!(peers.model_status(7, START).probe_at, expected, "{closed:?}");
+        assert_eq!(peers.model_status(7, START).demands.len(), 2);
         assert_eq!(
-            peers.status_of(8, START),
+            peers.model_status(8, START),
             PeerModelStatus::default(),
             "of another model"
         );
         assert_eq!(
-            peers.status_of(7, START + REPORT_LIFETIME),
+            peers.model_status(7, START + REPORT_LIFETIME),
             PeerModelStatus::default()
         );
     };
@@ -63,36 +63,36 @@ fn lowest_node_probes_first_and_peer_reports_expire() {
 fn the_most_recently_learned_rate_wins() {
     let mut peers = PeerReports::default();
     for (from, requests, ago) in [(1, 100, 9_000), (2, 60, 1_000), (3, 80, 5_000)] {
-        let pace = ProviderPace {
+        let pace = ProviderRateLimit {
             requests: Some(requests),
             tokens: None,
             ago: Millis(ago),
         };
         let pace = Some(pace);
-        peers.receive(START, from, vec![ProviderNews { pace, ..news(7) }]);
+        peers.receive(START, from, vec![ProviderReport { pace, ..news(7) }]);
     }
-    let pace = peers.status_of(7, START).pace.expect("three were told");
+    let pace = peers.model_status(7, START).pace.expect("three were told");
     assert_eq!(pace.requests, Some(60));
 }
 
 #[test]
 fn reports_beyond_the_limits_are_ignored() {
     let mut peers = PeerReports::default();
-    let models = ProviderNews::MODELS_MAX as u64;
+    let models = ProviderReport::MODELS_MAX as u64;
     for from in 0..=MEMBERS_MAX as u64 {
         peers.receive(START, from, (0..=models).map(news).collect());
     }
-    assert_eq!(peers.status_of(0, START).demands.len(), MEMBERS_MAX);
-    assert_eq!(peers.status_of(models, START), PeerModelStatus::default());
+    assert_eq!(peers.model_status(0, START).demands.len(), MEMBERS_MAX);
+    assert_eq!(peers.model_status(models, START), PeerModelStatus::default());
 }
 
 #[test]
 fn changes_are_sent_immediately_and_repeated_periodically() {
     let mut peers = PeerReports::default();
-    let mut check = |now: Duration, news: &[ProviderNews], expected: bool| {
-        assert_eq!(peers.is_due(now, news), expected, "{now:?}: {news:?}");
+    let mut check = |now: Duration, news: &[ProviderReport], expected: bool| {
+        assert_eq!(peers.record_if_due(now, news), expected, "{now:?}: {news:?}");
     };
-    let closed = ProviderNews {
+    let closed = ProviderReport {
         closed_for: Some(Millis(1)),
         ..news(7)
     };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anthill_contracts::ports::clock::Timestamp;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 
-use super::{ReportedLimit, read};
+use super::{ReportedLimit, parse_limits};
 
 /// 2026-01-01T00:00:00Z.
 const NOW: Timestamp = Timestamp(1_767_225_600_000);
@@ -15,7 +15,7 @@ fn limits(headers: &[(&'static str, &'static str)]) -> [Option<ReportedLimit>; 2
         .iter()
         .map(|&(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)))
         .collect();
-    read(&headers, NOW)
+    parse_limits(&headers, NOW)
 }
 
 #[test]

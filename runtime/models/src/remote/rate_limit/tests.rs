@@ -5,8 +5,8 @@ use std::time::Duration;
 use anthill_contracts::job::budget::Millis;
 
 use super::{
-    BLOCKED_MAX, FIRST_REQUESTS, FIRST_RESPONSE_WAIT, FleetDemand, INTERVAL_MAX, ModelRateLimiter,
-    ProviderPace, ReportedLimit,
+    BLOCKED_MAX, FIRST_RESPONSE_WAIT, FleetDemand, INITIAL_BURST_MAX, INTERVAL_MAX, ModelRateLimiter,
+    ProviderRateLimit, ReportedLimit,
 };
 
 const START: Duration = Duration::from_hours(1);
@@ -26,7 +26,10 @@ fn burst(pace: &mut ModelRateLimiter, now: Duration, tokens: u64) -> usize {
 fn requests_are_limited_until_the_first_response() {
     let mut heard = pace();
     let first = heard.try_acquire(START, 1_000_000).expect("nothing is known yet");
-    assert_eq!(burst(&mut heard, START, 1_000_000), FIRST_REQUESTS as usize - 1);
+    assert_eq!(
+        burst(&mut heard, START, 1_000_000),
+        INITIAL_BURST_MAX as usize - 1
+    );
     assert_eq!(heard.try_acquire(START, 0).err(), Some(FIRST_RESPONSE_WAIT));
     heard.record_limits(START, &first, [None, None]);
     assert_eq!(burst(&mut heard, START, 1_000_000), 1000);
@@ -114,8 +117,8 @@ fn token_budget_follows_the_providers_remaining_count() {
 }
 
 /// What other nodes say of the rate.
-fn found(requests: u32) -> ProviderPace {
-    ProviderPace {
+fn found(requests: u32) -> ProviderRateLimit {
+    ProviderRateLimit {
         requests: Some(requests),
         tokens: None,
         ago: Millis(0),

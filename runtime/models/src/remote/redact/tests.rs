@@ -11,7 +11,11 @@ fn configured_key_is_redacted_in_every_encoding() {
         r"s3cret\/+=key",
         "czNjcmV0Lys9a2V5",
     ] {
-        assert_eq!(redactor.clean(&format!("x={said}&y")), "x=[redacted]&y", "{said}");
+        assert_eq!(
+            redactor.redact(&format!("x={said}&y")),
+            "x=[redacted]&y",
+            "{said}"
+        );
     }
 }
 
@@ -19,7 +23,7 @@ fn configured_key_is_redacted_in_every_encoding() {
 fn key_like_strings_are_redacted() {
     let redactor = KeyRedactor::new(None);
     assert_eq!(
-        redactor.clean("bad key 'sk-proj-0123456789' (AIzaSyA1234567890), sk-abc****wxyz."),
+        redactor.redact("bad key 'sk-proj-0123456789' (AIzaSyA1234567890), sk-abc****wxyz."),
         "bad key '[redacted]' ([redacted]), [redacted]"
     );
 }
@@ -33,7 +37,7 @@ fn ordinary_words_are_not_redacted() {
         "key-value",
     ] {
         assert_eq!(
-            KeyRedactor::new(Some("abc")).clean(text),
+            KeyRedactor::new(Some("abc")).redact(text),
             text,
             "too short a key would hit words"
         );

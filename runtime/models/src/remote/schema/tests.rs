@@ -5,7 +5,8 @@ use anthill_contracts::ports::model::{LessonsAnswer, OpinionAnswer};
 use serde_json::{Value, json};
 
 use super::{
-    DEPTH_MAX, NAME_CHARS_MAX, OPTIONAL_MAX, SchemaForm, UNIONS_MAX, for_protocol, has_patterns, name,
+    DEPTH_MAX, NAME_CHARS_MAX, OPTIONAL_MAX, SchemaForm, UNIONS_MAX, for_protocol, has_patterns,
+    sanitize_name,
 };
 use crate::config::ProviderKind::{self, Anthropic, Openai};
 
@@ -92,10 +93,13 @@ fn an_open_object_has_no_closed_form() {
 
 #[test]
 fn schema_names_are_sanitized() {
-    assert_eq!(name("findings v1/é"), "findings_v1__");
-    assert_eq!(name(""), "answer");
+    assert_eq!(sanitize_name("findings v1/é"), "findings_v1__");
+    assert_eq!(sanitize_name(""), "answer");
     for more in [0, 1] {
-        assert_eq!(name(&"x".repeat(NAME_CHARS_MAX + more)).len(), NAME_CHARS_MAX);
+        assert_eq!(
+            sanitize_name(&"x".repeat(NAME_CHARS_MAX + more)).len(),
+            NAME_CHARS_MAX
+        );
     }
 }
 

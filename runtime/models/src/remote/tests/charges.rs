@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{ask, config, peer, remote, request, stream};
 use crate::config::ProviderKind::{self, Anthropic, Openai, Responses};
-use crate::estimate::produced_tokens_max;
+use crate::estimate::output_tokens_max;
 
 fn page(status: u16, body: &str) -> NetFault {
     NetFault::Answer {
@@ -133,7 +133,7 @@ async fn provider_aborted_try_is_charged_its_possible_output() {
         );
     }
     assert_eq!(
-        produced_tokens_max(0, Duration::from_secs(3)),
+        output_tokens_max(0, Duration::from_secs(3)),
         3001,
         "hidden reasoning takes time"
     );

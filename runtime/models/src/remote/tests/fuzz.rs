@@ -30,7 +30,7 @@ fn answer<A: EventAssembler + Default>(
     let mut assembly = Box::<A>::default();
     let mut heard = String::new();
     for event in &events {
-        match assembly.event(event, &mut |text| heard.push_str(text)) {
+        match assembly.handle_event(event, &mut |text| heard.push_str(text)) {
             Ok(StreamProgress::More) => {}
             Ok(StreamProgress::Ended) => return (assembly.finish(), decoder.work),
             Err(failure) => return (Err(failure), decoder.work),
@@ -55,7 +55,7 @@ fn check<A: EventAssembler + Default>(bytes: &[u8]) {
     let Ok(whole) = whole else { return };
     let mut asked = request("Hi");
     asked.tools = vec![search_tool()];
-    let (usage, _) = whole.tally.settle(&asked, false);
+    let (usage, _) = whole.tally.billable_usage(&asked, false);
     assert!(usage.tokens_in + usage.tokens_out > 0, "no call is free");
     assert!(usage.cached_in + usage.cache_written <= usage.tokens_in);
     assert!(whole.stop != StopReason::ToolCalls || !whole.calls.is_empty() || whole.text.is_empty());

@@ -3,7 +3,7 @@
 use anthill_contracts::ports::model::{Message, ModelRequest, TokenCountSource};
 use serde_json::{Value, json};
 
-use super::{ABOVE_BOUND_MAX, PLAUSIBLE_SLACK_TOKENS, ReportedUsage, count, is_plausible};
+use super::{PLAUSIBLE_FACTOR_MAX, PLAUSIBLE_SLACK_TOKENS, ReportedUsage, is_plausible, read_count};
 use crate::estimate;
 
 fn request() -> ModelRequest {
@@ -21,14 +21,14 @@ fn request() -> ModelRequest {
 /// The counts of chat completions in `usage`, settled: in, out and where they come from.
 fn settled(usage: &Value) -> (u64, u64, TokenCountSource) {
     let tally = ReportedUsage {
-        tokens_in: count(usage, "/in"),
-        cached_in: count(usage, "/cached"),
+        tokens_in: read_count(usage, "/in"),
+        cached_in: read_count(usage, "/cached"),
         cache_written: None,
-        tokens_out: count(usage, "/out"),
-        total: count(usage, "/total"),
+        tokens_out: read_count(usage, "/out"),
+        total: read_count(usage, "/total"),
         ..ReportedUsage::default()
     };
-    let (usage, counted) = tally.settle(&request(), false);
+    let (usage, counted) = tally.billable_usage(&request(), false);
     (usage.tokens_in, usage.tokens_out, counted)
 }
 
@@ -87,7 +87,10 @@ fn zero_output_is_trusted_for_an_empty_response() {
         tokens_out: Some(0),
         ..ReportedUsage::default()
     };
-    assert_eq!(tally.settle(&request(), true).1, TokenCountSource::Provider);
+    assert_eq!(
+        tally.billable_usage(&request(), true).1,
+        TokenCountSource::Provider
+    );
 }
 
 #[test]
@@ -105,7 +108,7 @@ fn later_counts_never_lower_earlier_ones() {
         ..ReportedUsage::default()
     });
     tally.merge(ReportedUsage::default());
-    let (usage, counted) = tally.settle(&request(), false);
+    let (usage, counted) = tally.billable_usage(&request(), false);
     assert_eq!((usage.tokens_in, usage.cached_in, usage.tokens_out), (50, 20, 7));
     assert_eq!(counted, TokenCountSource::Provider);
 }
@@ -118,13 +121,13 @@ fn cached_count_above_the_input_is_ignored() {
         tokens_out: Some(1),
         ..ReportedUsage::default()
     };
-    assert_eq!(tally.settle(&request(), false).0.cached_in, 0);
+    assert_eq!(tally.billable_usage(&request(), false).0.cached_in, 0);
 }
 
 #[test]
 fn count_far_above_the_reservation_is_distrusted() {
     let reserved = 1_000;
-    let most = reserved * ABOVE_BOUND_MAX + PLAUSIBLE_SLACK_TOKENS;
+    let most = reserved * PLAUSIBLE_FACTOR_MAX + PLAUSIBLE_SLACK_TOKENS;
     assert!(is_plausible(most, reserved));
     assert!(!is_plausible(most + 1, reserved));
 }
@@ -133,7 +136,7 @@ fn count_far_above_the_reservation_is_distrusted() {
 fn cached_tokens_missing_from_the_prompt_count_are_added() {
     for (prompt, whole) in [(12, 6_012), (6_012, 6_012)] {
         let usage = json!({ "prompt_tokens": prompt, "cache_creation_input_tokens": 5_000, "cache_read_input_tokens": 1_000 });
-        let (usage, _) = ReportedUsage::from_openai(&usage).settle(&request(), false);
+        let (usage, _) = ReportedUsage::from_openai(&usage).billable_usage(&request(), false);
         assert_eq!(
             (usage.tokens_in, usage.cache_written, usage.cached_in),
             (whole, 5_000, 1_000)

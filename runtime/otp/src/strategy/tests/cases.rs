@@ -45,7 +45,9 @@ impl Bench {
             random: self.random,
         };
         self.machine.step(cx, input, &mut self.out);
-        self.machine.check().expect("the machine agrees with itself");
+        self.machine
+            .check_invariants()
+            .expect("the machine agrees with itself");
     }
 
     /// Takes the start that was asked for.

@@ -69,7 +69,7 @@ fn live(seed: u64) -> usize {
     while let Some(((at, _), coming)) = day.coming.pop_first() {
         day.now = at;
         day.comes(coming);
-        assert_eq!(day.machine.check(), Ok(()));
+        assert_eq!(day.machine.check_invariants(), Ok(()));
     }
     assert!(day.ended, "the supervisor ends at the end of the day");
     assert!(

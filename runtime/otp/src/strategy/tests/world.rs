@@ -448,7 +448,12 @@ impl World {
 impl Supervisor {
     /// I18: no window of `period` has more than `intensity` restarts; and the machine agrees with itself.
     fn check(&self) {
-        assert_eq!(self.machine.check(), Ok(()), "supervisor {}", self.number);
+        assert_eq!(
+            self.machine.check_invariants(),
+            Ok(()),
+            "supervisor {}",
+            self.number
+        );
         let SupervisorSpec { intensity, .. } = self.machine.spec();
         let bound = usize::try_from(intensity.restarts).expect("small");
         for window in self.restarts.windows(bound + 1) {

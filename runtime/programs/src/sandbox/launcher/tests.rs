@@ -126,7 +126,7 @@ async fn a_host_list_is_enforced() {
     let unshared = Command::new("unshare").args(["-Urn", "true"]).output();
     let has_clients = ["curl", "python3"]
         .iter()
-        .all(|name| ProgramHost::has(name, Some(&path)));
+        .all(|name| ProgramHost::program_exists(name, Some(&path)));
     if !has_clients || !unshared.is_ok_and(|unshared| unshared.status.success()) {
         missing("`curl`, `python3`, `unshare` and user namespaces");
         return;

@@ -68,7 +68,7 @@ fn readable_settings_exclude_credentials() {
     }
     let link = etc.path().join("java-21-openjdk/link");
     std::os::unix::fs::symlink("../maven", link).expect("a link");
-    let mut found = settings(etc.path());
+    let mut found = settings_paths(etc.path());
     found.sort();
     let expected = [
         "java-21-openjdk/jfr",

@@ -25,7 +25,7 @@ use crate::sandbox::{SIGNAL_SCOPE_ABI, has_host_list, namespace};
 use crate::spawn::retry_while_busy;
 
 /// The second argument of the inner process. It is followed by the plan and the paths of the host's Unix sockets.
-pub(in crate::sandbox) const INNER: &str = "init";
+pub(in crate::sandbox) const INNER_ARGUMENT: &str = "init";
 
 /// The capabilities that root retains, so that tests behave as they do outside. Read-only mounts and the namespaces
 /// limit their reach.
@@ -39,7 +39,7 @@ const RETAINED_CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
     .union(CapabilitySet::SETUID);
 
 /// Creates the namespaces, and starts the inner process in them.
-pub(in crate::sandbox) fn outer(text: &OsString, program: &[OsString]) -> io::Result<Child> {
+pub(in crate::sandbox) fn run_outer(text: &OsString, program: &[OsString]) -> io::Result<Child> {
     let plan: ViewPlan = serde_json::from_slice(text.as_encoded_bytes())?;
     let table = fs::read("/proc/net/unix").unwrap_or_default();
     let table = String::from_utf8_lossy(&table);
@@ -51,7 +51,7 @@ pub(in crate::sandbox) fn outer(text: &OsString, program: &[OsString]) -> io::Re
     sockets.dedup();
     let started = isolate(&plan).and_then(|()| {
         Command::new("/proc/self/exe")
-            .args([FLAG, INNER])
+            .args([FLAG, INNER_ARGUMENT])
             .arg(text)
             .arg(sockets.join("\n"))
             .args(program)
@@ -95,7 +95,7 @@ fn isolate(plan: &ViewPlan) -> io::Result<()> {
 }
 
 /// Builds the view, drops privileges and spawns the program.
-pub(in crate::sandbox) fn inner(
+pub(in crate::sandbox) fn run_inner(
     plan: &OsString,
     sockets: &OsString,
     program: &[OsString],
@@ -135,7 +135,7 @@ fn confine(plan: &ViewPlan, sockets: &str) -> io::Result<()> {
     // Make this process non-dumpable. Otherwise `/proc/1/exe` would lead to a writable mount of this
     // executable.
     process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
-    let landlock = restrict(&writable).map_err(io::Error::other)?;
+    let landlock = restrict_writes(&writable).map_err(io::Error::other)?;
     let mut families = vec![libc::AF_INET, libc::AF_INET6, libc::AF_NETLINK];
     // An open network shares the host's abstract Unix sockets, which only Landlock's scopes can block.
     if !plan.may.network.is_open() || landlock >= SIGNAL_SCOPE_ABI {
@@ -146,7 +146,7 @@ fn confine(plan: &ViewPlan, sockets: &str) -> io::Result<()> {
 
 /// Blocks writes that a read-only mount still allows: to pipes, devices and, from Linux 7.1, sockets. Returns the
 /// Landlock ABI.
-fn restrict(writable: &[&Path]) -> Result<ABI, RulesetError> {
+fn restrict_writes(writable: &[&Path]) -> Result<ABI, RulesetError> {
     let access = AccessFs::from_write(ABI::V9);
     let rules = Ruleset::default()
         .handle_access(access)?

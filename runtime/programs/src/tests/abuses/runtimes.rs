@@ -73,7 +73,7 @@ impl Machine {
         let mut probing = program(&[python, "-c", PROBE]);
         probing.argv.extend(names.iter().map(|name| self.path(name)));
         let modules = vec![("ANTHILL_ITEM".into(), modules.to_owned())];
-        let host = host.hiding(self.path("data").into());
+        let host = host.with_hidden_dir(self.path("data").into());
         let process = host.start(&probing, &ProgramFiles::default(), &modules);
         let mut process = process.expect("it starts");
         let mut said = String::new();

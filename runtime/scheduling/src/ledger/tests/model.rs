@@ -112,7 +112,7 @@ impl Recount {
             Act::Reserve(task, step, wish) => self.reserve(ledger, place(task, step), *wish)?,
             Act::Adopt(task_index, step_index, amount) => {
                 let (owner, seq) = place(task_index, step_index);
-                ledger.adopt(task(owner), step(owner, seq), *amount);
+                ledger.restore_reservation(task(owner), step(owner, seq), *amount);
                 let kept = self.remove(owner, seq).unwrap_or(Amount::ZERO);
                 self.held.push((owner, seq, larger(kept, *amount)));
             }
@@ -204,16 +204,16 @@ impl Recount {
             .map(|(owner, seq, amount)| (task(*owner), step(*owner, *seq), *amount))
             .collect::<Vec<_>>();
         outstanding.sort_by_key(|(_, step_id, _)| *step_id);
-        prop_assert_eq!(ledger.outstanding().collect::<Vec<_>>(), outstanding);
+        prop_assert_eq!(ledger.open_reservations().collect::<Vec<_>>(), outstanding);
         prop_assert_eq!(ledger.overrun(), self.overrun);
         for dimension in Dimension::ALL {
             let left = self
                 .limits
                 .get(dimension)
                 .map(|limit| u128::from(limit).saturating_sub(self.taken(None, dimension)));
-            prop_assert_eq!(ledger.left(dimension).map(u128::from), left);
+            prop_assert_eq!(ledger.remaining(dimension).map(u128::from), left);
         }
-        prop_assert_eq!(ledger.check(), Ok(()));
+        prop_assert_eq!(ledger.check_invariants(), Ok(()));
         Ok(())
     }
 }

@@ -18,7 +18,7 @@ fn record(base: &mut KnowledgeBase, at: u64, treated: GroupSums, control: GroupS
     base.store.write_scope_paths(tenant(), &kind);
     let run = ScoredRun {
         tenant: tenant(),
-        scope: ScopeId::of(&kind),
+        scope: ScopeId::from_path(&kind),
         started: at,
         counted: at,
         sums: RunSums { treated, control },

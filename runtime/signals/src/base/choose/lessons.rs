@@ -178,7 +178,7 @@ impl<'a> LessonSelector<'a> {
         self.rank(&mut conventions);
         conventions.sort_by_key(|one| one.priority);
         // A kind may need more conventions at once than there are reserved slots.
-        let tries_all = self.sample_uniform(b"all") < self.failure_rate(ScopeId::of(self.query.scope));
+        let tries_all = self.sample_uniform(b"all") < self.failure_rate(ScopeId::from_path(self.query.scope));
         let wanted = (0..)
             .zip(&conventions)
             .filter(|(nth, one)| tries_all || *nth < CONVENTION_SLOTS || one.priority == Priority::Likely);
@@ -235,7 +235,7 @@ impl<'a> LessonSelector<'a> {
     /// comparison is clear at once, or the failures have another cause.
     fn withhold_odds(&self, runs: SignalEvidence) -> f64 {
         let own = (runs.n - runs.y) / (runs.n + 1.0);
-        let default = self.failure_rate(ScopeId::of(self.query.scope)).max(0.02);
+        let default = self.failure_rate(ScopeId::from_path(self.query.scope)).max(0.02);
         (8.0 * own * (own / default).powi(2)).min(WITHHOLD_ODDS_MAX) * runs.mean().unwrap_or(0.0)
     }
 
@@ -247,7 +247,7 @@ impl<'a> LessonSelector<'a> {
         role: LessonRole,
     ) -> Option<LessonCandidate> {
         let by = self.reader.context;
-        let status = lifecycle::state(&self.store.replica, by.view, lesson.id, by.now, by.params);
+        let status = lifecycle::compute_status(&self.store.replica, by.view, lesson.id, by.now, by.params);
         let verdict = match status.state {
             _ if self.banned.contains(&lesson.id) => SelectionDecision::Quarantined,
             SignalState::Quarantined => SelectionDecision::Quarantined,
@@ -298,13 +298,15 @@ impl<'a> LessonSelector<'a> {
 
     fn score_match(&mut self, lesson: &'a Arc<Signal>, relevance: f64) -> Option<LessonCandidate> {
         let is_unneeded = lesson.source == ACCEPTED_SOURCE
-            && self.failure_rate(ScopeId::of(self.query.scope)) < RARELY_REJECTED_BELOW;
+            && self.failure_rate(ScopeId::from_path(self.query.scope)) < RARELY_REJECTED_BELOW;
         if is_unneeded || self.is_among_notes(lesson) {
             return None;
         }
         let mut candidate = self.consider(lesson, relevance, LessonRole::Match)?;
         let mut success = 0.5;
-        let all = self.reader.slow(lesson.id, ScopeId::of(&lesson.scope));
+        let all = self
+            .reader
+            .slow_evidence(lesson.id, ScopeId::from_path(&lesson.scope));
         if candidate.priority == Priority::Pinned {
             success = 1.0;
         } else if all.n > 0.0 || self.choice.considered[candidate.index].runs > 0.0 {
@@ -314,11 +316,13 @@ impl<'a> LessonSelector<'a> {
                 PRIOR_RUNS
             };
             let toward = |prior: f64, seen: SignalEvidence| (seen.y + inertia * prior) / (seen.n + inertia);
-            let recent = self.reader.fast(lesson.id, ScopeId::of(self.query.scope));
+            let recent = self
+                .reader
+                .fast_evidence(lesson.id, ScopeId::from_path(self.query.scope));
             success = toward(toward(success, all), recent);
             let contrast = Contrast {
                 recent,
-                ..Contrast::of(&self.reader, lesson.id, LessonRole::Match)
+                ..Contrast::read(&self.reader, lesson.id, LessonRole::Match)
             };
             // A few failures may be the fault of the tasks or of the checker.
             let doubt = 2.0 * (1.0 - success).powi(4) * ((all.n - inertia) / 2.0).clamp(0.0, 1.0);
@@ -355,7 +359,7 @@ impl<'a> LessonSelector<'a> {
         let mut large = Vec::new();
         for scope in self.query.scope.lineage() {
             // A fixed start reads the same lessons every time, so they stay in the CPU cache.
-            let sample = self.sample(&scope, SignalId::from_bytes([0; 16]));
+            let sample = self.sample_lessons(&scope, SignalId::from_bytes([0; 16]));
             if sample.len() <= SMALL_KIND_MAX && scope.as_str() != DEFAULT_KIND {
                 self.small_kind_lessons.extend(sample);
             } else {
@@ -378,7 +382,7 @@ impl<'a> LessonSelector<'a> {
     }
 
     /// Returns up to `SMALL_KIND_MAX + 1` usable lessons of a scope, in ID order from `start`.
-    fn sample(&self, scope: &ScopePath, start: SignalId) -> Vec<SignalId> {
+    fn sample_lessons(&self, scope: &ScopePath, start: SignalId) -> Vec<SignalId> {
         let lessons = self.store.lessons_from(scope, start, self.query);
         lessons.take(SMALL_KIND_MAX + 1).collect()
     }
@@ -388,16 +392,16 @@ impl<'a> LessonSelector<'a> {
     fn search_conventions(&mut self, path: &ScopePath, matches: &[LessonCandidate]) -> Vec<LessonCandidate> {
         let replica = &self.store.replica;
         let view = self.reader.context.view;
-        let scope = ScopeId::of(path);
+        let scope = ScopeId::from_path(path);
         let lists = notes::shortlists(replica, scope)
             .filter(|(origin, _)| origin.tenant == view.origin().tenant && view.is_trusted(*origin));
         let mut listed: BTreeSet<SignalId> = lists
-            .flat_map(|(_, list)| notes::ids(&list.content).take(SHORTLIST_MAX))
+            .flat_map(|(_, list)| notes::decode_ids(&list.content).take(SHORTLIST_MAX))
             .collect();
         listed.retain(|id| {
             replica
                 .signal(*id)
-                .is_some_and(|lesson| ScopeId::of(&lesson.scope) == scope)
+                .is_some_and(|lesson| ScopeId::from_path(&lesson.scope) == scope)
         });
         let weighed = listed
             .iter()
@@ -419,7 +423,7 @@ impl<'a> LessonSelector<'a> {
         if self.sample_uniform(b"sample") < share {
             // Prefer the lesson with the fewest runs: ordinary lessons collect runs as matches, and
             // conventions do not.
-            let sample = self.sample(path, SignalId::of_parts(&[self.seed.as_bytes()]));
+            let sample = self.sample_lessons(path, SignalId::of_parts(&[self.seed.as_bytes()]));
             let may_be_tried = |lesson: &Arc<Signal>| !is_example(lesson) && !is_objection(lesson);
             let new = sample
                 .iter()
@@ -468,7 +472,7 @@ impl<'a> LessonSelector<'a> {
         if is_answer(&self.choice.signals[candidate.index]) {
             return None;
         }
-        let contrast = Contrast::as_convention(&self.reader, id);
+        let contrast = Contrast::read_as_convention(&self.reader, id);
         let (odds, margin) = match size {
             // Nothing can be measured before outcomes arrive.
             KindSize::Small if contrast.shown < 2 => (f64::from(contrast.shown) / 6.0, 0.0),
@@ -481,7 +485,7 @@ impl<'a> LessonSelector<'a> {
         if contrast.shown >= 2 && contrast.with.n.min(contrast.without.n) < TRIAL_RUNS {
             candidate.propensity = candidate.propensity.min(TRIAL_SHARE_MAX);
         }
-        candidate.score = draw::normal(self.seed, id, &gain);
+        candidate.score = draw::sample_normal(self.seed, id, &gain);
         let likely_from = if contrast.shown >= ESTABLISHED_RUNS {
             ESTABLISHED_PROBABILITY_MIN
         } else {
@@ -554,7 +558,7 @@ impl<'a> LessonSelector<'a> {
         taken.insert(candidate.index, candidate.role);
         let replica = &self.store.replica;
         let keys = if self.is_row {
-            replica.keys_of(lesson.id)
+            replica.keys_for_signal(lesson.id)
         } else {
             Vec::new()
         };
@@ -565,7 +569,7 @@ impl<'a> LessonSelector<'a> {
         } else {
             withheld.to_le_bytes()
         };
-        if draw::uniform(purpose, self.seed, known.signal) > candidate.propensity {
+        if draw::sample_uniform(purpose, self.seed, known.signal) > candidate.propensity {
             known.verdict = SelectionDecision::Withheld;
             return;
         }

@@ -31,7 +31,7 @@ pub(super) struct SearchIndexes {
 impl SearchIndexes {
     /// Returns a copy that can only answer queries of this scope.
     pub(super) fn copy_for_reports(&self, scope: Option<&ScopePath>) -> Self {
-        let tree = scope.map(ScopeId::tree_of);
+        let tree = scope.map(ScopeId::for_tree);
         let index = tree.and_then(|tree| Some((tree, self.indexes.get(&tree)?.clone())));
         Self {
             indexes: index.into_iter().collect(),
@@ -43,14 +43,14 @@ impl SearchIndexes {
 impl FactStore {
     /// Builds the index of a scope's tree unless it exists.
     pub(in crate::base) fn index_tree(&mut self, scope: &ScopePath) {
-        let tree = ScopeId::tree_of(scope);
+        let tree = ScopeId::for_tree(scope);
         if self.search.indexes.contains_key(&tree) {
             return;
         }
         let mut index = SignalIndex::new(&self.params);
         for signal in self
             .replica
-            .tree(tree)
+            .signals_in_tree(tree)
             .filter(|signal| self.is_searchable(signal))
         {
             insert(&mut index, &self.replica, signal);
@@ -64,7 +64,7 @@ impl FactStore {
     /// Returns the signals that match a task, with their relevance, in the selected version of the replica. The task's
     /// tree must be indexed.
     pub(in crate::base) fn candidates(&self, query: &SearchQuery<'_>, tenant: u128) -> Vec<(SignalId, f64)> {
-        let tree = ScopeId::tree_of(query.scope);
+        let tree = ScopeId::for_tree(query.scope);
         let (mut signals, vectors) = self.replica.history().additions(tree);
         let was_visible = |id: SignalId| {
             let mut claims = self.replica.claims(id);
@@ -76,8 +76,10 @@ impl FactStore {
         // Rarely, the index holds a later claim of a signal than the selected version does. Restore the
         // earlier one in a copy.
         for signal in signals.iter().filter_map(|id| self.replica.signal(*id)) {
-            if index.matches_differently(signal) {
-                index.to_mut().insert(signal, self.replica.other_tenants(signal));
+            if index.has_different_filters(signal) {
+                index
+                    .to_mut()
+                    .insert(signal, self.replica.other_tenant_claims(signal));
             }
         }
         signals.retain(|id| !was_visible(*id));
@@ -101,7 +103,7 @@ impl FactStore {
     ) -> Option<Fact> {
         let lesson = Arc::clone(self.replica.signal(lesson)?);
         self.index_tree(&lesson.scope);
-        let index = self.search.indexes.get(&ScopeId::tree_of(&lesson.scope))?;
+        let index = self.search.indexes.get(&ScopeId::for_tree(&lesson.scope))?;
         let (document, added) = index.feedback_counts(&lesson, tenant, task)?;
         let mut note = feedback_note(document);
         let earlier = self.replica.extension(note.id(), self.origin(tenant));
@@ -120,7 +122,7 @@ impl FactStore {
         start: SignalId,
         query: &'a SearchQuery<'a>,
     ) -> impl Iterator<Item = SignalId> {
-        let index = self.search.indexes.get(&ScopeId::tree_of(scope));
+        let index = self.search.indexes.get(&ScopeId::for_tree(scope));
         let lessons = index
             .into_iter()
             .flat_map(move |index| index.lessons_from(scope, start, query));
@@ -146,7 +148,7 @@ impl FactStore {
         let is_indexed = self
             .search
             .indexes
-            .get(&ScopeId::tree_of(&lesson.scope))?
+            .get(&ScopeId::for_tree(&lesson.scope))?
             .contains(lesson);
         (is_indexed
             && query
@@ -161,15 +163,15 @@ impl FactStore {
     /// replica.
     pub(in crate::base) fn hide_from_snapshots(&mut self, note: &ExtensionFact, origin: FactOrigin) {
         let lesson = note.about.and_then(|id| self.replica.signal(id));
-        let Some((lesson, (_, task))) = lesson.zip(notes::task(note)) else {
+        let Some((lesson, (_, task))) = lesson.zip(notes::decode_task(note)) else {
             return;
         };
         if !notes::for_lesson(&self.replica, notes::TASK, lesson.id, origin.tenant)
-            .filter_map(notes::task)
+            .filter_map(notes::decode_task)
             .any(|(_, known)| known == task)
         {
-            let document = DocumentId::of_task(lesson.id, origin.tenant, task);
-            let subject = UndoSubject::Signal(ScopeId::tree_of(&lesson.scope), document.hash, origin);
+            let document = DocumentId::for_task(lesson.id, origin.tenant, task);
+            let subject = UndoSubject::Signal(ScopeId::for_tree(&lesson.scope), document.hash, origin);
             self.replica.history_mut().record(subject, PreviousValue::Absent);
         }
     }
@@ -186,7 +188,7 @@ impl FactStore {
         let index = self
             .search
             .indexes
-            .get(&ScopeId::tree_of(&signal.scope))
+            .get(&ScopeId::for_tree(&signal.scope))
             .filter(|index| index.contains(signal))?;
         let near = index
             .neighbours(signal)
@@ -216,7 +218,7 @@ impl FactStore {
             return;
         };
         self.index_tree(&signal.scope);
-        if let Some(index) = self.search.indexes.get_mut(&ScopeId::tree_of(&signal.scope)) {
+        if let Some(index) = self.search.indexes.get_mut(&ScopeId::for_tree(&signal.scope)) {
             insert(index, &self.replica, &signal);
             if let Some(unembedded) = &mut self.search.unembedded {
                 unembedded.extend(index.unembedded_documents(&signal));
@@ -228,9 +230,15 @@ impl FactStore {
     pub(in crate::base) fn reindex_stale(&mut self) {
         let mut stale = Vec::new();
         for (tree, index) in &self.search.indexes {
-            let is_stale =
-                |signal: &&Arc<Signal>| !index.is_up_to_date(signal, &self.replica.other_tenants(signal));
-            stale.extend(self.replica.tree(*tree).filter(is_stale).map(|signal| signal.id));
+            let is_stale = |signal: &&Arc<Signal>| {
+                !index.is_up_to_date(signal, &self.replica.other_tenant_claims(signal))
+            };
+            stale.extend(
+                self.replica
+                    .signals_in_tree(*tree)
+                    .filter(is_stale)
+                    .map(|signal| signal.id),
+            );
         }
         for id in stale {
             self.reindex(id);
@@ -263,7 +271,7 @@ impl FactStore {
             .copied()
             .filter(|_| texts.len() < max)
         {
-            let index = |lesson: &Signal| self.search.indexes.get(&ScopeId::tree_of(&lesson.scope));
+            let index = |lesson: &Signal| self.search.indexes.get(&ScopeId::for_tree(&lesson.scope));
             let lesson = self.replica.signal(id.lesson);
             match lesson.and_then(|lesson| index(lesson)?.text(lesson, id)) {
                 Some(text) => texts.push((id, text)),
@@ -281,7 +289,7 @@ impl FactStore {
             return false;
         };
         self.index_tree(&lesson.scope);
-        let tree = ScopeId::tree_of(&lesson.scope);
+        let tree = ScopeId::for_tree(&lesson.scope);
         if !self
             .search
             .indexes
@@ -309,7 +317,7 @@ impl FactStore {
 fn feedback_note(document: DocumentId) -> ExtensionFact {
     ExtensionFact {
         key: document.hash.as_bytes().to_vec(),
-        ..notes::about(notes::TERM_FEEDBACK, document.lesson, Vec::new())
+        ..notes::new_for_lesson(notes::TERM_FEEDBACK, document.lesson, Vec::new())
     }
 }
 
@@ -338,10 +346,10 @@ pub(in crate::base) fn indexed_signal(fact: &Fact) -> Option<SignalId> {
 }
 
 fn insert(index: &mut SignalIndex, replica: &Replica, signal: &Arc<Signal>) {
-    index.insert(signal, replica.other_tenants(signal));
+    index.insert(signal, replica.other_tenant_claims(signal));
     let links = replica.extensions_about(signal.id, notes::TASK);
     index.set_tasks(
         signal,
-        links.filter_map(|(origin, note)| Some((origin.tenant, notes::task(note)?.1))),
+        links.filter_map(|(origin, note)| Some((origin.tenant, notes::decode_task(note)?.1))),
     );
 }

@@ -88,7 +88,7 @@ fn used(base: &mut KnowledgeBase, signal: SignalId, runs: u32, uplift: f64) {
         y: runs << 15,
         adv: fixed::from_f64(uplift * f64::from(runs)),
     };
-    let at_scope = ScopeId::of(&scope("answer"));
+    let at_scope = ScopeId::from_path(&scope("answer"));
     let cell = EvidenceCell {
         stamp: Stamp { inc: 1, seq: 1000 },
         at: NOW,

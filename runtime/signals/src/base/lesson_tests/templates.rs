@@ -62,7 +62,7 @@ fn keywords_and_embeddings_ignore_a_common_prefix() {
         agent.link(lesson, &text);
         agent
             .base
-            .set_vector(DocumentId::of_task(lesson, tenant(), &text), embedding(number));
+            .set_vector(DocumentId::for_task(lesson, tenant(), &text), embedding(number));
         lessons.push(lesson);
     }
     for (words, meaning, expected) in [
@@ -172,7 +172,7 @@ fn embeddings_are_ignored_for_long_templates() {
             let task = sanitize::task_excerpt(&wrap(number));
             agent
                 .base
-                .set_vector(DocumentId::of_task(lesson, tenant(), &task), embedding(number));
+                .set_vector(DocumentId::for_task(lesson, tenant(), &task), embedding(number));
             lessons.push(lesson);
         }
         let request = agent.request(&wrap(30));

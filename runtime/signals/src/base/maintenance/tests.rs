@@ -48,7 +48,7 @@ fn recall_reuses_the_view_from_a_scan() {
     surveyed(&mut base, NOW);
     let mut computed_at = |now| {
         base.views.refresh(&base.store, tenant(), now);
-        base.views.get(tenant()).map(BeliefCache::at)
+        base.views.get(tenant()).map(BeliefCache::computed_at)
     };
     assert_eq!(
         [NOW + 3 * VIEW_TTL_MS, NOW + 60 * VIEW_TTL_MS].map(&mut computed_at),

@@ -9,15 +9,15 @@ use anthill_contracts::knowledge::signal::{
 };
 
 use super::*;
-use crate::base::{Builtin, Contribution, KnowledgeInit, Revocation};
+use crate::base::{BuiltinSignal, Contribution, KnowledgeInit, Revocation};
 use crate::facts::fact::TombstoneReason;
 
 const NOW: u64 = 1_790_000_000_000;
 const SCHEMA: &str = "extract_strategy";
 
-fn builtins() -> Vec<Builtin> {
+fn builtins() -> Vec<BuiltinSignal> {
     ["lead", "overlap", "blend", "frequency"]
-        .map(|name| Builtin {
+        .map(|name| BuiltinSignal {
             scope: "read".parse().expect("a scope"),
             polarity: Polarity::Do,
             body: SignalBody::Action {
@@ -185,8 +185,9 @@ fn random_seed_depends_on_knowledge_and_input() {
     said.contribute(&contribution, NOW).expect("it is taken in");
     assert_ne!(less.digest(), said.digest(), "a signal more is more knowledge");
 
-    let lot =
-        |seed: &[u8], known: &Digest| crate::choice::draw::SamplingSeed::of(&Digest::of(seed), Some(known));
+    let lot = |seed: &[u8], known: &Digest| {
+        crate::choice::draw::SamplingSeed::from_digests(&Digest::of(seed), Some(known))
+    };
     let here = lot(b"one document", &less.digest());
     assert_eq!(here, lot(b"one document", &less.digest()));
     assert_ne!(here, lot(b"another document", &less.digest()));
@@ -359,7 +360,7 @@ fn snapshot_is_stable_across_changes_and_restarts() {
     );
     say(&mut live, ours, "Ask what caused the earlier outage.");
     assert!(live.set_vector(
-        crate::choice::retrieval::DocumentId::of_lesson(early),
+        crate::choice::retrieval::DocumentId::for_lesson(early),
         Vector::new(vec![-1, -2, -3]).expect("a vector")
     ));
     let third = live.snapshot(NOW + 2);
@@ -378,7 +379,7 @@ fn snapshot_is_stable_across_changes_and_restarts() {
         ..KnowledgeInit::default()
     });
     restarted.set_vector(
-        crate::choice::retrieval::DocumentId::of_lesson(early),
+        crate::choice::retrieval::DocumentId::for_lesson(early),
         Vector::new(vec![-1, -2, -3]).expect("a vector"),
     );
     restarted.pin(&second);

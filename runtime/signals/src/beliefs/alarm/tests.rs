@@ -96,13 +96,16 @@ fn scope_and_its_parent_count_once() {
             write(
                 &mut replica,
                 node,
-                ScopeId::of(path),
+                ScopeId::from_path(path),
                 sums(100.0, 0.8),
                 sums(8.0, 0.0),
             );
         }
     }
-    assert_eq!(leaf_scopes(&replica), BTreeSet::from([ScopeId::of(&paths[0])]));
+    assert_eq!(
+        leaf_scopes(&replica),
+        BTreeSet::from([ScopeId::from_path(&paths[0])])
+    );
     assert!(!is_raised_in(&replica));
 }
 

@@ -67,7 +67,7 @@ impl Fleet {
                 .sum();
             let passed = self.random.f64() < kind.base + added;
             let run = CreditedRun {
-                scope: ScopeId::of(&path),
+                scope: ScopeId::from_path(&path),
                 bundle: BundleClass::default(),
                 y: f64::from(u8::from(passed)),
                 class: EvidenceClass::Test,

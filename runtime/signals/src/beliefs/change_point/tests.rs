@@ -63,7 +63,7 @@ fn world(votes: &[(SignalId, u8)], late: u32, good: u32) -> Replica {
 fn has_turned_in(replica: &Replica) -> bool {
     let params = Params::default();
     let reader = ReadContext {
-        view: &BeliefCache::of(replica, OWN, NOW, &params),
+        view: &BeliefCache::compute(replica, OWN, NOW, &params),
         bundle: BundleClass::default(),
         now: NOW,
         params: &params,
@@ -116,7 +116,7 @@ fn one_drifted_signal_is_no_change_point_during_alarm() {
                 cell.fast.adv = fixed::from_f64(2.0);
             });
         }
-        let view = BeliefCache::of(&replica, OWN, NOW, &params);
+        let view = BeliefCache::compute(&replica, OWN, NOW, &params);
         assert!(view.is_alarmed() && view.is_stable(SCOPE));
         let reader = ReadContext {
             view: &view,

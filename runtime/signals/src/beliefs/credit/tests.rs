@@ -130,12 +130,12 @@ fn most_reliable_outcome_wins_and_any_harm_counts() {
         outcome(EvidenceClass::Verifier, 400, false),
         outcome(EvidenceClass::Judge, 900, false),
     ];
-    let best = most_reliable(&outcomes).expect("there are some");
+    let best = most_reliable_outcome(&outcomes).expect("there are some");
     assert_eq!(
         (best.class, best.score_milli, best.harm),
         (EvidenceClass::Verifier, 400, true)
     );
-    assert_eq!(most_reliable(&[]), None);
+    assert_eq!(most_reliable_outcome(&[]), None);
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn errors_of_reporters_cancel_out() {
         let flip = flip_rate(class);
         for truth in [0.0, 0.3, 1.0] {
             let reported = truth * (1.0 - flip) + (1.0 - truth) * flip;
-            let mean = reported * debiased(1.0, class) + (1.0 - reported) * debiased(0.0, class);
+            let mean = reported * debias_outcome(1.0, class) + (1.0 - reported) * debias_outcome(0.0, class);
             assert!((mean - truth).abs() < 1e-12, "{class:?} at {truth}: {mean}");
         }
     }
@@ -212,8 +212,8 @@ fn harm_counts_only_for_shown_signals() {
 fn run_counts_for_its_scope_and_ancestors() {
     let mut node = Node::new();
     let path: ScopePath = "read/text".parse().expect("a scope");
-    let child = ScopeId::of(&path);
-    let parent = ScopeId::of(&path.parent().expect("a parent"));
+    let child = ScopeId::from_path(&path);
+    let parent = ScopeId::from_path(&path.parent().expect("a parent"));
     node.replica.merge(
         Fact::Scope {
             origin: OURS,
@@ -260,7 +260,7 @@ fn new_scope_inherits_its_parents_baseline() {
             1_000,
         );
     }
-    let [_, text, html] = paths.map(|path| ScopeId::of(&path));
+    let [_, text, html] = paths.map(|path| ScopeId::from_path(&path));
     for _ in 0..100 {
         node.settle(&CreditedRun {
             scope: text,

@@ -56,7 +56,7 @@ fn read_at(replica: &Replica, view: &BeliefCache, now: u64) -> SignalEvidence {
         now,
         params: &Params::default(),
     };
-    reader.reader(replica).slow(SIGNAL, SCOPE)
+    reader.reader(replica).slow_evidence(SIGNAL, SCOPE)
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn evidence_is_independent_of_fact_order() {
             )
         })
         .collect();
-    let view = BeliefCache::blank(origin(99));
+    let view = BeliefCache::empty(origin(99));
     let forward = replica(facts.clone());
     facts.reverse();
     facts.extend(facts.clone());
@@ -84,7 +84,7 @@ fn evidence_is_independent_of_fact_order() {
 #[test]
 fn evidence_halves_with_its_half_life() {
     let held = replica([fact(1, HERE, cell(1, 8, 4.0, 2.0))]);
-    let view = BeliefCache::blank(origin(1));
+    let view = BeliefCache::empty(origin(1));
     let later = read_at(&held, &view, NOW + Params::default().slow_half_life_ms);
     assert!((later.n - 4.0).abs() < 1e-3, "{later:?}");
     assert!(
@@ -102,7 +102,7 @@ fn evidence_of_another_bundle_counts_less() {
         fact(1, family, cell(2, 10, 5.0, 0.0)),
         fact(1, stranger, cell(3, 10, 5.0, 0.0)),
     ]);
-    let view = BeliefCache::of(&held, origin(1), NOW, &Params::default());
+    let view = BeliefCache::compute(&held, origin(1), NOW, &Params::default());
     let read = read_at(&held, &view, NOW);
     assert!((read.n - 20.0).abs() < 1e-2, "{read:?}");
 }
@@ -110,7 +110,7 @@ fn evidence_of_another_bundle_counts_less() {
 #[test]
 fn advantage_per_run_is_capped() {
     let held = replica([fact(1, HERE, cell(1, 2, 2.0, 1_000.0))]);
-    let read = read_at(&held, &BeliefCache::blank(origin(2)), NOW);
+    let read = read_at(&held, &BeliefCache::empty(origin(2)), NOW);
     assert!(read.adv <= 4.0, "{read:?}");
 }
 
@@ -146,7 +146,7 @@ fn regime_change_drops_evidence_only_for_its_signal() {
         },
     ]);
     let params = Params::default();
-    let view = BeliefCache::of(&held, origin(1), NOW, &params);
+    let view = BeliefCache::compute(&held, origin(1), NOW, &params);
     assert!(read_at(&held, &view, NOW).n.abs() < 1e-9);
     let reader = ReadContext {
         view: &view,
@@ -154,7 +154,7 @@ fn regime_change_drops_evidence_only_for_its_signal() {
         now: NOW,
         params: &params,
     };
-    assert!((reader.reader(&held).slow(sibling, SCOPE).n - 10.0).abs() < 1e-9);
+    assert!((reader.reader(&held).slow_evidence(sibling, SCOPE).n - 10.0).abs() < 1e-9);
 }
 
 #[test]
@@ -164,9 +164,9 @@ fn cap_scales_down_only_larger_samples() {
         y: 30.0,
         adv: 10.0,
     };
-    let capped = sample.at_most(10.0);
+    let capped = sample.capped_at(10.0);
     assert!((capped.n - 10.0).abs() < 1e-9 && (capped.y - 7.5).abs() < 1e-9);
-    assert_eq!(sample.at_most(f64::INFINITY), sample);
+    assert_eq!(sample.capped_at(f64::INFINITY), sample);
 }
 
 #[test]

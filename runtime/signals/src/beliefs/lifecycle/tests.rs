@@ -76,7 +76,7 @@ impl Stage {
             y: runs << 15,
             adv: fixed::from_f64(uplift * f64::from(runs)),
         };
-        let scope = ScopeId::of(&self.signal.scope);
+        let scope = ScopeId::from_path(&self.signal.scope);
         let key = CellKey {
             signal: self.signal.id,
             scope,
@@ -105,13 +105,13 @@ impl Stage {
             },
             ..ScopeCell::default()
         };
-        let scope = ScopeId::of(&self.signal.scope);
+        let scope = ScopeId::from_path(&self.signal.scope);
         self.replica.merge(Fact::ScopeCell { origin, scope, cell }, NOW);
     }
 
     fn seen_by(&self, own: FactOrigin, now: u64) -> SignalStatus {
-        let view = BeliefCache::of(&self.replica, own, now, &self.params);
-        state(&self.replica, &view, self.signal.id, now, &self.params)
+        let view = BeliefCache::compute(&self.replica, own, now, &self.params);
+        compute_status(&self.replica, &view, self.signal.id, now, &self.params)
     }
 
     fn state(&self) -> SignalState {

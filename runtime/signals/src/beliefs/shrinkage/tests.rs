@@ -23,7 +23,7 @@ fn family(gain: impl Fn(usize, usize) -> f64) -> (Replica, ScopeId) {
         let path = top
             .child(&format!("below-{scope}"))
             .expect("two levels are allowed");
-        let key_scope = ScopeId::of(&path);
+        let key_scope = ScopeId::from_path(&path);
         let fact = Fact::Scope {
             origin: OURS,
             stamp: stamp(),
@@ -57,11 +57,11 @@ fn family(gain: impl Fn(usize, usize) -> f64) -> (Replica, ScopeId) {
             );
         }
     }
-    (replica, ScopeId::of(&top))
+    (replica, ScopeId::from_path(&top))
 }
 
 fn view(replica: &Replica) -> BeliefCache {
-    BeliefCache::of(replica, OURS, 1_000, &Params::default())
+    BeliefCache::compute(replica, OURS, 1_000, &Params::default())
 }
 
 fn runs(replica: &Replica, top: ScopeId) -> Option<f64> {
@@ -112,7 +112,7 @@ fn expected((replica, top): &(Replica, ScopeId), signal: usize, scope: usize) ->
         now: 1_000,
         params: &params,
     };
-    let below = ScopeId::of(&format!("top/below-{scope}").parse().expect("a scope"));
+    let below = ScopeId::from_path(&format!("top/below-{scope}").parse().expect("a scope"));
     let signal = SignalId::of_parts(&[&signal.to_le_bytes()]);
     let reading = reader.reader(replica);
     view.shrinkage().child_prior(
@@ -120,7 +120,7 @@ fn expected((replica, top): &(Replica, ScopeId), signal: usize, scope: usize) ->
         reading.context.bundle,
         below,
         *top,
-        reading.slow(signal, *top),
+        reading.slow_evidence(signal, *top),
         Posterior::prior(&params),
         &params,
     )

@@ -96,7 +96,7 @@ pub(super) fn current_sums(
     for key in replica.signal_keys() {
         let scope = regimes
             .entry(key.scope)
-            .or_insert_with(|| ScopeRegimes::of(replica, key.scope, now, params, &electorate));
+            .or_insert_with(|| ScopeRegimes::compute(replica, key.scope, now, params, &electorate));
         let regime = scope.regime(key.signal);
         let mut current: Vec<OriginSums> = replica
             .cells(key)
@@ -127,7 +127,7 @@ fn without_descendants(
     let scopes: BTreeSet<ScopeId> = held.keys().map(|key| key.scope).collect();
     let parents: BTreeMap<ScopeId, ScopeId> = scopes
         .into_iter()
-        .filter_map(|scope| Some((scope, ScopeId::of(&replica.scope(scope)?.parent()?))))
+        .filter_map(|scope| Some((scope, ScopeId::from_path(&replica.scope_path(scope)?.parent()?))))
         .collect();
     for (key, below) in held {
         let Some(parent) = parents.get(&key.scope) else {
@@ -153,7 +153,7 @@ fn without_descendants(
 }
 
 /// Groups the claims by tenant, so that each tenant's origins are compared with each other.
-pub(super) fn pools(
+pub(super) fn tables_by_tenant(
     replica: &Replica,
     held: &BTreeMap<CellKey, Vec<OriginSums>>,
     bounds: &CapsByKey,

@@ -43,7 +43,7 @@ pub struct TrustVerdict {
 /// Tests every origin of a pool by iteratively reweighted comparison: Pearson's chi-square of its claims against the
 /// pool of the others, divided by the dispersion.
 pub fn judge(claims: &ClaimTable, params: &Params) -> Vec<TrustVerdict> {
-    let mut weights = first_pool(claims);
+    let mut weights = initial_weights(claims);
     for _ in 1..params.trust_passes {
         weights = trimmed_core(&deviations(claims, &weights, OTHERS_MIN), claims.own_index());
     }
@@ -62,7 +62,7 @@ pub fn judge(claims: &ClaimTable, params: &Params) -> Vec<TrustVerdict> {
 
 /// Returns the initial weights: 0 for origins that contradict the reader's own runs, up to a third of all origins, and
 /// 1 for the rest.
-fn first_pool(claims: &ClaimTable) -> Vec<f64> {
+fn initial_weights(claims: &ClaimTable) -> Vec<f64> {
     let count = claims.origins().len();
     let Some(own) = claims.own_index() else {
         return vec![1.0; count];

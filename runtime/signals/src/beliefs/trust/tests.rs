@@ -84,7 +84,7 @@ impl Facts {
     }
 
     fn trust(&self, own: FactOrigin) -> OriginTrust {
-        OriginTrust::of(&self.replica, own, 0, &Params::default())
+        OriginTrust::compute(&self.replica, own, 0, &Params::default())
     }
 
     /// How far the first nodes are believed by the very first; one that says nothing of today is.
@@ -237,7 +237,7 @@ fn different_task_mix_is_not_distrusted_in_parent_scope() {
     for text in ["read", "read/html", "read/pdf"] {
         writer.write_scope_if_new(&mut facts.replica, &path(text));
     }
-    let at = |text: &str, signal| key(ScopeId::of(&path(text)).0, signal);
+    let at = |text: &str, signal| key(ScopeId::from_path(&path(text)).0, signal);
     // Half of the nodes read mostly what is easy, the other half mostly what is hard.
     for of in 0..12 {
         let (easy, hard) = if of % 2 == 0 { (40, 5) } else { (5, 40) };

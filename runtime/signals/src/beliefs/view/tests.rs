@@ -7,7 +7,7 @@ use crate::facts::writer::FactWriter;
 #[test]
 fn blank_view_trusts_everyone_and_has_no_drift() {
     let own = FactOrigin { tenant: 1, node: 1 };
-    let view = BeliefCache::blank(own);
+    let view = BeliefCache::empty(own);
     assert_eq!(view.weight(FactOrigin { tenant: 1, node: 2 }), fixed::ONE);
     assert!(view.remote_cap(ScopeId(1)).is_infinite());
     assert_eq!(
@@ -42,7 +42,7 @@ fn alarmed_node_applies_its_own_vote_before_quorum() {
                 });
             }
         }
-        let mut view = BeliefCache::of(&replica, FactOrigin { tenant: 1, node }, NOW, &params);
+        let mut view = BeliefCache::compute(&replica, FactOrigin { tenant: 1, node }, NOW, &params);
         view.refresh(&replica, scope, NOW, &params);
         let regimes = (
             view.regime(scope, broken).drifts,

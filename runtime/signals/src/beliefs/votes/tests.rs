@@ -53,7 +53,7 @@ fn voted(voters: u64) -> Replica {
 }
 
 fn regimes(replica: &Replica) -> ScopeRegimes {
-    ScopeRegimes::of(
+    ScopeRegimes::compute(
         replica,
         SCOPE,
         NOW,
@@ -80,7 +80,7 @@ fn regime_change_needs_more_than_a_third() {
 fn untrusted_votes_are_ignored() {
     let params = Params::default();
     let spammed = voted(4);
-    let regimes = ScopeRegimes::of(
+    let regimes = ScopeRegimes::compute(
         &spammed,
         SCOPE,
         NOW,
@@ -110,7 +110,7 @@ fn large_tenant_cannot_change_another_tenants_regime() {
             tenant,
             trusted: |_| true,
         };
-        ScopeRegimes::of(&replica, SCOPE, NOW, &Params::default(), &electorate).regime(signal(1))
+        ScopeRegimes::compute(&replica, SCOPE, NOW, &Params::default(), &electorate).regime(signal(1))
     };
     assert_eq!(read_by(1).drifts, 0, "their nodes are many, but one tenant");
     assert_eq!(read_by(2).drifts, 1, "among themselves they may agree");
@@ -272,7 +272,7 @@ fn drift_is_voted_once_and_old_evidence_discounted() {
     let params = short();
     let before = std::iter::repeat_n(true, 200);
     let (mut replica, mut writer, now) = lived(before.chain(std::iter::repeat_n(false, 12)), &params);
-    let mut view = BeliefCache::of(&replica, origin(1), now, &params);
+    let mut view = BeliefCache::compute(&replica, origin(1), now, &params);
     let reader = ReadContext {
         view: &view,
         bundle: BundleClass::default(),
@@ -291,7 +291,7 @@ fn drift_is_voted_once_and_old_evidence_discounted() {
         now,
         params: &params,
     };
-    let read = |replica: &Replica| reader.reader(replica).slow(signal(1), SCOPE);
+    let read = |replica: &Replica| reader.reader(replica).slow_evidence(signal(1), SCOPE);
     let uncut = read(&replica);
     let late = replica
         .cell(&key(1), origin(1))
@@ -326,7 +326,7 @@ fn seconding_a_vote_discounts_drifted_evidence() {
             cell.votes = vec![(signal(1), 1)];
         });
     }
-    let view = BeliefCache::of(&replica, origin(1), now, &params);
+    let view = BeliefCache::compute(&replica, origin(1), now, &params);
     let reader = ReadContext {
         view: &view,
         bundle: BundleClass::default(),
@@ -334,12 +334,12 @@ fn seconding_a_vote_discounts_drifted_evidence() {
         params: &params,
     };
     let before = replica.cell(&key(1), origin(1)).expect("it was written");
-    assert_eq!(second_votes(&mut replica, &mut writer, &reader).len(), 1);
+    assert_eq!(confirm_votes(&mut replica, &mut writer, &reader).len(), 1);
     let cut = replica.cell(&key(1), origin(1)).expect("it was cut");
     assert_eq!(cut.regime, 1);
     assert!(cut.slow.n < before.slow.n / 4, "only the late runs are left");
     assert!(
-        second_votes(&mut replica, &mut writer, &reader).is_empty(),
+        confirm_votes(&mut replica, &mut writer, &reader).is_empty(),
         "nothing is left to do"
     );
 }
@@ -352,7 +352,7 @@ fn recent_sibling_drift_temporarily_lowers_the_threshold() {
     let outcomes = (0..211).map(|run| run < 200 && run % 10 != 0);
     let (mut replica, mut writer, now) = lived(outcomes, &params);
     let read = |replica: &Replica, at: u64, ask: &dyn Fn(&EvidenceReader<'_>) -> bool| {
-        let view = BeliefCache::of(replica, origin(1), at, &params);
+        let view = BeliefCache::compute(replica, origin(1), at, &params);
         let reader = ReadContext {
             view: &view,
             bundle: BundleClass::default(),
@@ -363,7 +363,10 @@ fn recent_sibling_drift_temporarily_lowers_the_threshold() {
     };
     let is_broken = |reading: &EvidenceReader<'_>| has_drifted(reading, signal(1), SCOPE);
     let is_cut = |reading: &EvidenceReader<'_>| {
-        was_recently_discounted(reading.fast(signal(2), SCOPE), reading.slow(signal(2), SCOPE))
+        was_recently_discounted(
+            reading.fast_evidence(signal(2), SCOPE),
+            reading.slow_evidence(signal(2), SCOPE),
+        )
     };
     assert!(!read(&replica, now, &is_broken), "nothing has broken here");
     let late = EvidenceSums {
@@ -396,7 +399,7 @@ fn random_noise_is_not_drift() {
                 cell.slow = cell.slow.with_run(y, 0);
                 cell.fast = cell.fast.with_run(y, 0);
             });
-            let view = BeliefCache::blank(origin(1));
+            let view = BeliefCache::empty(origin(1));
             let reader = ReadContext {
                 view: &view,
                 bundle: BundleClass::default(),
@@ -415,8 +418,8 @@ fn random_noise_is_not_drift() {
 fn rare_failures_are_not_drift() {
     // Two failures in six where one in ten is usual: 5.7 plain standard errors of the long sample, yet one chance in
     // ten.
-    assert!(deviation((6.0, 4.0), (400.0, 360.0)) < 2.0);
-    assert!(deviation((12.0, 0.0), (400.0, 360.0)) > 5.0);
+    assert!(deviation_z_score((6.0, 4.0), (400.0, 360.0)) < 2.0);
+    assert!(deviation_z_score((12.0, 0.0), (400.0, 360.0)) > 5.0);
 }
 
 #[test]
@@ -424,7 +427,7 @@ fn vote_limit_never_evicts_the_scope_vote() {
     let turn = signal(100);
     let mut votes = vec![(turn, 1)];
     for n in 0..20 {
-        cast_vote(&mut votes, (signal(n), 1 + n % 3), turn);
+        insert_vote(&mut votes, (signal(n), 1 + n % 3), turn);
     }
     assert_eq!(votes.len(), VOTES_MAX);
     assert!(votes.contains(&(turn, 1)));
@@ -461,7 +464,7 @@ fn scope_change_is_voted_once_after_drift() {
     let params = short();
     let (mut replica, mut writer, now) = turned_world(8, &params);
     let era_after_a_vote = |replica: &mut Replica, writer: &mut FactWriter| {
-        let view = BeliefCache::of(replica, origin(1), now, &params);
+        let view = BeliefCache::compute(replica, origin(1), now, &params);
         let reader = ReadContext {
             view: &view,
             bundle: BundleClass::default(),

@@ -31,16 +31,21 @@ fn posterior(mean: f64, sd: f64) -> Posterior {
 #[test]
 fn draw_is_deterministic_per_task_and_signal() {
     let expected = posterior(0.1, 0.2);
-    let draw = normal(task(1), SIGNAL, &expected);
-    assert_eq!(draw.to_bits(), normal(task(1), SIGNAL, &expected).to_bits());
-    assert!((draw - normal(task(2), SIGNAL, &expected)).abs() > 1e-9);
-    assert!((draw - normal(task(1), SignalId::from_bytes([8; 16]), &expected)).abs() > 1e-9);
+    let draw = sample_normal(task(1), SIGNAL, &expected);
+    assert_eq!(
+        draw.to_bits(),
+        sample_normal(task(1), SIGNAL, &expected).to_bits()
+    );
+    assert!((draw - sample_normal(task(2), SIGNAL, &expected)).abs() > 1e-9);
+    assert!((draw - sample_normal(task(1), SignalId::from_bytes([8; 16]), &expected)).abs() > 1e-9);
 }
 
 #[test]
 fn draws_match_posterior_mean_and_deviation() {
     let expected = posterior(0.3, 0.05);
-    let draws: Vec<f64> = (0..20_000).map(|n| normal(task(n), SIGNAL, &expected)).collect();
+    let draws: Vec<f64> = (0..20_000)
+        .map(|n| sample_normal(task(n), SIGNAL, &expected))
+        .collect();
     let mean = draws.iter().sum::<f64>() / 20_000.0;
     let variance = draws.iter().map(|draw| (draw - mean).powi(2)).sum::<f64>() / 20_000.0;
     assert!((mean - 0.3).abs() < 0.002, "{mean}");
@@ -55,23 +60,23 @@ fn choice_frequency_matches_probability_of_being_better() {
     let chosen = (0..20_000)
         .filter(|n| {
             let draws = [(SIGNAL, better), (other, worse)];
-            largest(task(*n), draws).is_some_and(|(place, _)| place == 0)
+            largest_sample(task(*n), draws).is_some_and(|(place, _)| place == 0)
         })
         .count();
     // The difference of the two has mean 0.1 and deviation 0.1414; above zero with probability 0.760.
     let share = chosen as f64 / 20_000.0;
     assert!((share - 0.760).abs() < 0.01, "{share}");
-    assert_eq!(largest(task(1), []), None);
+    assert_eq!(largest_sample(task(1), []), None);
 }
 
 #[test]
 fn uniform_samples_are_even_and_in_range() {
     let below = (0..10_000)
-        .filter(|n| uniform(*b"lots", task(*n), SIGNAL) <= 0.06)
+        .filter(|n| sample_uniform(*b"lots", task(*n), SIGNAL) <= 0.06)
         .count();
     assert!((500..700).contains(&below), "{below}");
     let all_in_range = (0..10_000).all(|n| {
-        let lot = uniform(*b"lots", task(n), SIGNAL);
+        let lot = sample_uniform(*b"lots", task(n), SIGNAL);
         lot > 0.0 && lot <= 1.0
     });
     assert!(all_in_range);
@@ -102,12 +107,12 @@ fn reach(others: u64, runs: usize) -> PosteriorReshaping {
         }
     }
     let reader = ReadContext {
-        view: &BeliefCache::blank(origin(1)),
+        view: &BeliefCache::empty(origin(1)),
         bundle: BundleClass::default(),
         now,
         params: &params,
     };
-    PosteriorReshaping::of(&reader.reader(&replica), SCOPE)
+    PosteriorReshaping::for_scope(&reader.reader(&replica), SCOPE)
 }
 
 /// The deviation of draws, as a share of what it would be in a scope without others.
@@ -142,12 +147,15 @@ fn drift_resets_draws_to_their_initial_width() {
     let prior = Posterior::prior(&params);
     let read = |replica: &Replica| {
         let reader = ReadContext {
-            view: &BeliefCache::of(replica, FactOrigin { tenant: 1, node: 1 }, now, &params),
+            view: &BeliefCache::compute(replica, FactOrigin { tenant: 1, node: 1 }, now, &params),
             bundle: BundleClass::default(),
             now,
             params: &params,
         };
-        width(PosteriorReshaping::of(&reader.reader(replica), SCOPE), prior)
+        width(
+            PosteriorReshaping::for_scope(&reader.reader(replica), SCOPE),
+            prior,
+        )
     };
     assert!(read(&replica) > 0.9);
     for node in 1..=32 {

@@ -106,7 +106,10 @@ fn invalid_guards_are_rejected() {
         state: BTreeMap::new(),
     };
     let present = || predicate("/a", ValueTest::Present);
-    assert_eq!(check(&guard("search", vec![present(); CONDITIONS_MAX])), Ok(()));
+    assert_eq!(
+        validate(&guard("search", vec![present(); CONDITIONS_MAX])),
+        Ok(())
+    );
     for wrong in [
         guard("", Vec::new()),
         guard("search", vec![present(); CONDITIONS_MAX + 1]),
@@ -116,7 +119,7 @@ fn invalid_guards_are_rejected() {
             vec![predicate("/a", ValueTest::Equals("plain".to_owned()))],
         ),
     ] {
-        assert!(check(&wrong).is_err(), "{wrong:?}");
+        assert!(validate(&wrong).is_err(), "{wrong:?}");
     }
 }
 
@@ -164,7 +167,7 @@ impl Court {
             probe_sample,
             now,
         };
-        self.book.verdict(&call, &mut self.breakers)
+        self.book.decide(&call, &mut self.breakers)
     }
 }
 
@@ -315,7 +318,7 @@ fn called(court: &mut Court, address: Digest, tool_is_healthy: bool, now: u64) -
         probe_sample: 1,
         now,
     };
-    court.book.verdict(&call, &mut court.breakers)
+    court.book.decide(&call, &mut court.breakers)
 }
 
 fn is_blocked(verdict: &GuardVerdict) -> bool {

@@ -42,7 +42,7 @@ impl IndexedDocument {
 
     /// Returns the lesson's right answer without its comment, if it states one.
     pub(super) fn answer(&self) -> Option<&str> {
-        sanitize::answer_of(self.entry.signal.body.text()?)?
+        sanitize::parse_right_answer(self.entry.signal.body.text()?)?
             .split(" (")
             .next()
     }
@@ -56,10 +56,10 @@ impl IndexedDocument {
 
     pub(super) fn text(&self) -> String {
         let lesson = self.entry.signal.body.text().unwrap_or_default();
-        let lesson = sanitize::answer_of(lesson).unwrap_or(lesson);
+        let lesson = sanitize::parse_right_answer(lesson).unwrap_or(lesson);
         match &self.task {
-            None => sanitize::task_of_example(lesson).unwrap_or(lesson).to_owned(),
-            Some((_, task)) if dilutes(lesson, task) => task.to_string(),
+            None => sanitize::parse_example_task(lesson).unwrap_or(lesson).to_owned(),
+            Some((_, task)) if dilutes_task(lesson, task) => task.to_string(),
             Some((_, task)) => format!("{task} {lesson}"),
         }
     }
@@ -68,14 +68,14 @@ impl IndexedDocument {
 /// Whether a lesson is an example or long code, whose terms would drown out those of its task if both were
 /// one document. Prose is indexed together with its task: it shares words with the tasks that it fits, which
 /// distinguishes it from a lesson based on wrong feedback.
-pub(super) fn dilutes(lesson: &str, task: &str) -> bool {
+pub(super) fn dilutes_task(lesson: &str, task: &str) -> bool {
     let is_word = |token: &&str| {
         let word = token.trim_matches(|c: char| c.is_ascii_punctuation());
         word.chars().all(char::is_alphabetic) && word.chars().any(|c| !c.is_uppercase())
     };
     let tokens = lesson.split_whitespace();
     let is_code = || 2 * tokens.clone().filter(is_word).count() < tokens.clone().count();
-    sanitize::task_of_example(lesson).is_some()
+    sanitize::parse_example_task(lesson).is_some()
         || (lesson.len() > task.len().max(SHORT_LESSON_BYTES) && is_code())
 }
 
@@ -146,7 +146,7 @@ impl Corpus {
     }
 
     pub(super) fn add_task(&mut self, id: DocumentId, tenant: u128, task: &str) {
-        if let Some(lesson) = self.get(DocumentId::of_lesson(id.lesson)) {
+        if let Some(lesson) = self.get(DocumentId::for_lesson(id.lesson)) {
             self.add(id, lesson.entry.clone(), Some((tenant, task.into())), None);
         }
     }
@@ -165,8 +165,8 @@ impl Corpus {
         });
         let lesson = entry.signal.body.text().unwrap_or_default();
         let alone = match &task {
-            Some((_, task)) => dilutes(lesson, task).then_some(&**task),
-            None => sanitize::task_of_example(lesson),
+            Some((_, task)) => dilutes_task(lesson, task).then_some(&**task),
+            None => sanitize::parse_example_task(lesson),
         };
         let mut document = IndexedDocument {
             id,

@@ -32,7 +32,7 @@ impl LessonPartitions {
     }
 
     /// Returns the corpora that a tenant sees, or would see as a member of a group.
-    pub(super) fn open_to(&self, tenant: u128) -> Vec<&Corpus> {
+    pub(super) fn potentially_visible_to(&self, tenant: u128) -> Vec<&Corpus> {
         self.matching(|(author, share)| {
             [tenant, FactOrigin::BUILTIN.tenant].contains(&author.tenant)
                 || matches!(share, Visibility::Group(_) | Visibility::Public)
@@ -61,7 +61,7 @@ impl LessonPartitions {
                 .or_default(),
         );
         if held.is_empty() {
-            return corpus.add(DocumentId::of_lesson(entry.signal.id), entry, None, None);
+            return corpus.add(DocumentId::for_lesson(entry.signal.id), entry, None, None);
         }
         for document in held {
             corpus.add(document.id, entry.clone(), document.task, document.vector);
@@ -114,7 +114,7 @@ impl LessonPartitions {
             .corpora
             .get_key_value(&[partition_claim((lesson.author, lesson.share))][..]);
         let mut all = likely.into_iter().chain(&self.corpora);
-        all.find(|(_, corpus)| corpus.get(DocumentId::of_lesson(lesson.id)).is_some())
+        all.find(|(_, corpus)| corpus.get(DocumentId::for_lesson(lesson.id)).is_some())
     }
 }
 

@@ -83,7 +83,7 @@ impl SignalIndex {
         is_usable: &dyn Fn(SignalId) -> bool,
         lookup: FeedbackLookup<'_>,
     ) -> Vec<(SignalId, f64)> {
-        let terms = words::terms(truncate_query(&email::without_envelope(query.text)), &[]);
+        let terms = words::terms(truncate_query(&email::strip_envelope(query.text)), &[]);
         let is_triggered =
             |wanted: &[u32]| wanted.is_empty() || wanted.iter().any(|word| words::contains(&terms, *word));
         let actions = query
@@ -107,10 +107,12 @@ impl SignalIndex {
             return Vec::new();
         };
         let own = partitions.corpus(lesson);
-        let Some(own) = own.and_then(|corpus| corpus.get(DocumentId::of_lesson(lesson.id))) else {
+        let Some(own) = own.and_then(|corpus| corpus.get(DocumentId::for_lesson(lesson.id))) else {
             return Vec::new();
         };
-        let corpora = partitions.open_to(lesson.author.tenant).into_iter();
+        let corpora = partitions
+            .potentially_visible_to(lesson.author.tenant)
+            .into_iter();
         corpora.flat_map(|corpus| neighbours(corpus, own)).collect()
     }
 
@@ -179,7 +181,7 @@ impl<'a> LessonSearch<'a> {
         let estimates = self
             .corpora
             .iter()
-            .flat_map(|visible| visible.estimates(&weighted.rarest, lengths, query, self.hidden));
+            .flat_map(|visible| visible.estimate_similarities(&weighted.rarest, lengths, query, self.hidden));
         let closest = top_documents(estimates.collect(), query, self.is_usable);
         (weighted, closest)
     }
@@ -220,7 +222,7 @@ impl<'a> LessonSearch<'a> {
             vector: own_vector.as_ref(),
             ..*query
         };
-        let (weighted, closest) = self.first_pass(&own, &words::terms(own.text, &[]), template.len());
+        let (weighted, closest) = self.first_pass(&own, &words::terms(own.text, &[]), template.term_count());
         let found = self.score(&own, &weighted, &closest, Some((template, direction.as_ref())));
         found
             .into_iter()
@@ -243,7 +245,7 @@ impl<'a> LessonSearch<'a> {
         let may_recur = teachings.len() <= RECURRING_ANSWERS_MAX;
         let is_subject = template.dominates_task()
             && (may_recur || general.iter().all(|(document, _)| document.task.is_none()));
-        if is_subject || (own.is_empty() && (may_recur || template.dominates(&holders))) {
+        if is_subject || (own.is_empty() && (may_recur || template.dominates_documents(&holders))) {
             return boost_corroborated(general, self.hidden);
         }
         let answers = holders.iter().filter_map(|document| document.answer());
@@ -332,7 +334,7 @@ impl<'a> LessonSearch<'a> {
 }
 
 fn neighbours<'a>(corpus: &'a Corpus, own: &IndexedDocument) -> impl Iterator<Item = &'a Signal> {
-    let mut lists: Vec<&[u32]> = words::split(&own.terms)[0]
+    let mut lists: Vec<&[u32]> = words::split_words_and_grams(&own.terms)[0]
         .iter()
         .map(|term| corpus.postings(*term))
         .collect();

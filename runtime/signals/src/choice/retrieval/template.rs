@@ -62,7 +62,7 @@ impl TaskTemplate {
         closest: &[&IndexedDocument],
     ) -> Option<Self> {
         let universal = universal_words(terms, examples);
-        let samples = samples(closest);
+        let samples = distinct_tasks(closest);
         if universal.is_empty() && samples.is_empty() {
             return None;
         }
@@ -74,7 +74,7 @@ impl TaskTemplate {
                 let letters = word.trim_end_matches(|c: char| !c.is_alphanumeric());
                 let is_in_passage = !in_passage[start..start + letters.len().max(1)].contains(&false);
                 start += word.len();
-                (word, words::term(letters), is_in_passage)
+                (word, words::word_term(letters), is_in_passage)
             })
             .collect();
         // A word may occur in all examples only because a shared passage contains it. Its occurrences outside
@@ -98,13 +98,13 @@ impl TaskTemplate {
     }
 
     /// Returns the number of terms in the template.
-    pub(super) fn len(&self) -> usize {
+    pub(super) fn term_count(&self) -> usize {
         self.terms.len()
     }
 
     /// Returns whether the task has too few words outside the template to be about anything else.
     pub(super) fn dominates_task(&self) -> bool {
-        words::split(&words::terms(&self.own_text, &[]))[0].len() < OWN_WORDS_MIN
+        words::split_words_and_grams(&words::terms(&self.own_text, &[]))[0].len() < OWN_WORDS_MIN
     }
 
     /// Returns a document's terms minus the template's, or `None` if it contains less than half of the template.
@@ -135,11 +135,11 @@ impl TaskTemplate {
 
     /// Returns whether most of the documents in `holders` have almost no words besides the template and their
     /// answer, as is typical of alerts.
-    pub(super) fn dominates(&self, holders: &[&IndexedDocument]) -> bool {
+    pub(super) fn dominates_documents(&self, holders: &[&IndexedDocument]) -> bool {
         let is_alike = |document: &&&IndexedDocument| {
             let own = self.strip(document).unwrap_or_default();
             let taught = words::terms(document.answer_or_text(), &[]);
-            let own = words::split(&own)[0].iter();
+            let own = words::split_words_and_grams(&own)[0].iter();
             own.filter(|word| !words::contains(&taught, **word)).count() < OWN_WORDS_MIN
         };
         2 * holders.iter().filter(is_alike).count() > holders.len()
@@ -167,7 +167,7 @@ fn universal_words(terms: &[u32], examples: &[&IndexedDocument]) -> Vec<u32> {
             .filter(|example| !words::contains(&example.terms, *word));
         examples.len() >= EXAMPLES_MIN && without.nth(examples.len() / 10).is_none()
     };
-    words::split(terms)[0]
+    words::split_words_and_grams(terms)[0]
         .iter()
         .copied()
         .filter(is_universal)
@@ -175,12 +175,12 @@ fn universal_words(terms: &[u32], examples: &[&IndexedDocument]) -> Vec<u32> {
 }
 
 /// Returns the distinct tasks among `closest` that taught different lessons or answers.
-fn samples<'a>(closest: &[&'a IndexedDocument]) -> Vec<&'a str> {
+fn distinct_tasks<'a>(closest: &[&'a IndexedDocument]) -> Vec<&'a str> {
     let mut taught = BTreeSet::new();
     let mut samples = Vec::new();
     for document in closest {
         if let Some((_, task)) = &document.task
-            && (task.len() > PASSAGE_BYTES_MIN || email::signatures(task).next().is_some())
+            && (task.len() > PASSAGE_BYTES_MIN || email::signature_ranges(task).next().is_some())
             && samples.len() < SAMPLES_MAX
             && !samples.contains(&&**task)
             && taught.insert(document.answer_or_text())
@@ -194,7 +194,7 @@ fn samples<'a>(closest: &[&'a IndexedDocument]) -> Vec<&'a str> {
 /// Returns, for each byte of the task, whether it is shared: part of a long passage that several samples
 /// contain, of text that most samples contain, or of an e-mail signature that any sample contains.
 fn shared_passages(task: &str, samples: &[&str]) -> Vec<bool> {
-    if samples.len() < 2 && email::signatures(task).next().is_none() {
+    if samples.len() < 2 && email::signature_ranges(task).next().is_none() {
         return vec![false; task.len()];
     }
     let pieces = || task.as_bytes().windows(SHINGLE_BYTES);
@@ -237,7 +237,7 @@ fn shared_passages(task: &str, samples: &[&str]) -> Vec<bool> {
         }
     }
     let in_any = covered_by(1);
-    for signature in email::signatures(task) {
+    for signature in email::signature_ranges(task) {
         is_shared[signature.clone()].copy_from_slice(&in_any[signature]);
     }
     if let Some(cut) = sanitize::elided_range(task).filter(|_| is_shared.contains(&true)) {

@@ -177,9 +177,9 @@ fn trigger_requirements_must_match() {
     assert!(!task.finds(&signal));
     task.state.insert("kind".to_owned(), "html".to_owned());
     assert!(task.finds(&signal));
-    signal.trigger.terms = vec![term("invoice")];
+    signal.trigger.terms = vec![word_term("invoice")];
     assert!(!task.finds(&signal), "none of its terms is in the task");
-    signal.trigger.terms.push(term("Table"));
+    signal.trigger.terms.push(word_term("Table"));
     assert!(task.finds(&signal));
 }
 
@@ -261,8 +261,8 @@ fn embeddings_find_what_keywords_miss() {
     let mut index = index(&[near.clone(), far.clone()]);
     let vector = |numbers: [i8; 3]| Vector::new(numbers.to_vec()).expect("a direction");
     assert!(
-        index.set_vector(&near, DocumentId::of_lesson(near.id), vector([127, 10, 0]))
-            && index.set_vector(&far, DocumentId::of_lesson(far.id), vector([0, 10, 127]))
+        index.set_vector(&near, DocumentId::for_lesson(near.id), vector([127, 10, 0]))
+            && index.set_vector(&far, DocumentId::for_lesson(far.id), vector([0, 10, 127]))
     );
     for (asked, first) in [([100, 0, 1], near.id), ([1, 0, 100], far.id)] {
         // Words and their characters say nothing of it.
@@ -296,7 +296,7 @@ fn embeddings_below_minimum_similarity_are_ignored() {
         index.insert(&Arc::new(signal.clone()), Box::default());
         index.set_vector(
             &signal,
-            DocumentId::of_lesson(signal.id),
+            DocumentId::for_lesson(signal.id),
             Vector::new(numbers.to_vec()).expect("a direction"),
         );
         let mut task = Task::new("read", "xyz");
@@ -324,7 +324,7 @@ fn reinserting_a_signal_updates_visibility_and_terms() {
     signal.share = Visibility::Public;
     index.insert(&Arc::new(signal.clone()), Box::default());
     assert_eq!(task.ask(&index).len(), 1);
-    signal.trigger.terms = vec![term("invoice")];
+    signal.trigger.terms = vec![word_term("invoice")];
     index.insert(&Arc::new(signal), Box::default());
     task.text = "an invoice";
     assert_eq!(task.ask(&index).len(), 1);
@@ -459,7 +459,7 @@ fn invisible_lessons_do_not_affect_results() {
     );
     let tasks = [(2, "sum of columns"), (AUTHOR.tenant, "sum of all columns")];
     crowded.set_tasks(&own[2], tasks.into_iter());
-    let newer_task = DocumentId::of_task(own[2].id, tasks[1].0, tasks[1].1);
+    let newer_task = DocumentId::for_task(own[2].id, tasks[1].0, tasks[1].1);
     let hidden = SnapshotMask {
         signals: BTreeSet::from([newer.id, newer_task.hash]),
         ..SnapshotMask::default()
@@ -504,7 +504,7 @@ fn sketches_find_the_nearest_of_many_embeddings() {
     for (lesson, numbers) in &lessons {
         index.insert(&Arc::new(lesson.clone()), Box::default());
         let vector = Vector::new(numbers.clone()).expect("a direction");
-        index.set_vector(lesson, DocumentId::of_lesson(lesson.id), vector);
+        index.set_vector(lesson, DocumentId::for_lesson(lesson.id), vector);
     }
     for (lesson, own) in lessons.iter().step_by(400) {
         let blurred: Vec<i8> = own

@@ -70,7 +70,7 @@ impl Vector {
     }
 
     /// Returns a function that estimates the cosine with another vector from its sketch.
-    pub(super) fn estimator(&self) -> impl Fn(&Sketch) -> f32 {
+    pub(super) fn cosine_estimator(&self) -> impl Fn(&Sketch) -> f32 {
         let own = self.sketch();
         let angle_per_bit = std::f32::consts::PI / self.components.len().min(SKETCH_BITS) as f32;
         let cosines: [f32; SKETCH_BITS + 1] = std::array::from_fn(|bits| (bits as f32 * angle_per_bit).cos());

@@ -52,7 +52,7 @@ impl<'a> VisibleCorpus<'a> {
 
     /// Returns the documents that may match, each with an estimate of its similarity. The two term counts are for the
     /// task's template and for its remaining text.
-    pub(super) fn estimates(
+    pub(super) fn estimate_similarities(
         &self,
         weights: &[(u32, f32)],
         [template_terms, own_terms]: [usize; 2],
@@ -97,7 +97,7 @@ impl<'a> VisibleCorpus<'a> {
     /// Adds the embedding cosine to the scores of the promising documents. For a document without one, the keyword
     /// score counts twice.
     fn add_cosines(&self, scores: &mut [f32], query: &SearchQuery<'_>, hidden: &SnapshotMask) {
-        let Some(estimator) = query.vector.map(Vector::estimator) else {
+        let Some(estimator) = query.vector.map(Vector::cosine_estimator) else {
             return;
         };
         let sketches = self.corpus.sketches.iter().chain(std::iter::repeat(&None));

@@ -27,7 +27,7 @@ impl WeightedTerms {
         let mut by_frequency = Vec::new();
         // A text has about four 4-grams per word, but the first pass normalizes words and 4-grams by the same
         // document length. These factors compensate for that.
-        for (terms, factor) in words::split(terms).into_iter().zip([1.1, 0.55]) {
+        for (terms, factor) in words::split_words_and_grams(terms).into_iter().zip([1.1, 0.55]) {
             let weigh = |run: &[u32]| {
                 let frequency: usize = corpora
                     .iter()
@@ -59,14 +59,14 @@ impl WeightedTerms {
         Self {
             weights,
             rarest: rarest.map(|(_, term, weight)| (term, weight)).collect(),
-            word_count: words::split(terms)[0].len(),
+            word_count: words::split_words_and_grams(terms)[0].len(),
         }
     }
 
     pub(super) fn similarity(&self, document: &[u32]) -> f32 {
         let mut next = 0;
         let mut sum = 0.0;
-        for terms in words::split(document) {
+        for terms in words::split_words_and_grams(document) {
             for run in terms.chunk_by(u32::eq) {
                 while self.weights.get(next).is_some_and(|(term, _)| *term < run[0]) {
                     next += 1;

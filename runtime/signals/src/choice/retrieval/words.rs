@@ -27,7 +27,7 @@ const STOP_WORDS: &[&str] = &[
 ];
 
 /// Returns the hash of one word, as stored in [`anthill_contracts::knowledge::signal::Trigger::terms`].
-pub fn term(word: &str) -> u32 {
+pub fn word_term(word: &str) -> u32 {
     hash(&Stemmer::create(Algorithm::English).stem(&word.to_lowercase()))
 }
 
@@ -68,7 +68,7 @@ pub(super) fn short_task_words(task: &str) -> Vec<u32> {
     let lower = task.to_lowercase();
     let all = lower.split(|c: char| !c.is_alphanumeric());
     let stop_words = all.filter(|word| STOP_WORDS.binary_search(word).is_ok());
-    let mut words = split(&terms(task, &[]))[0].to_vec();
+    let mut words = split_words_and_grams(&terms(task, &[]))[0].to_vec();
     words.extend(stop_words.map(|word| hash(word) | GRAM_BIT));
     words.sort_unstable();
     words.dedup();
@@ -81,7 +81,7 @@ pub(super) const fn is_stop_word(word: u32) -> bool {
 }
 
 /// Splits sorted terms into words and 4-grams.
-pub(super) fn split(terms: &[u32]) -> [&[u32]; 2] {
+pub(super) fn split_words_and_grams(terms: &[u32]) -> [&[u32]; 2] {
     terms
         .split_at(terms.partition_point(|term| *term < GRAM_BIT))
         .into()

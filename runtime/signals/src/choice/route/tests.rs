@@ -191,7 +191,7 @@ impl World {
         let place = (0..MODELS.len())
             .find(|place| receipt.model == Some(model(*place)))
             .unwrap_or(1);
-        let lot = draw::uniform(
+        let lot = draw::sample_uniform(
             *b"lot ",
             ask.task_id,
             SignalId::of_parts(&[&self.seed.to_le_bytes()]),
@@ -304,7 +304,7 @@ fn agreed(spent: Option<RunTokenUsage>) -> (Replica, Vec<FactOrigin>) {
         for number in 0..40_u64 {
             let path = &paths[(number % 2) as usize];
             let run = credit::CreditedRun {
-                scope: ScopeId::of(path),
+                scope: ScopeId::from_path(path),
                 bundle: bundle(0),
                 y: if number % 4 == 0 { 0.0 } else { 1.0 },
                 class: EvidenceClass::Test,
@@ -330,7 +330,7 @@ fn agreed(spent: Option<RunTokenUsage>) -> (Replica, Vec<FactOrigin>) {
             } else {
                 spent
             };
-            let scopes: Vec<ScopeId> = path.lineage().map(|path| ScopeId::of(&path)).collect();
+            let scopes: Vec<ScopeId> = path.lineage().map(|path| ScopeId::from_path(&path)).collect();
             let measured = RunUsage {
                 signal,
                 bundle: bundle(0),
@@ -360,7 +360,11 @@ fn token_counts_affect_neither_trust_nor_pooling() {
         heterogeneity::caps(&with, is_believed, NOW, &params),
         heterogeneity::caps(&without, is_believed, NOW, &params)
     );
-    let alike = |replica| BeliefCache::of(replica, own, NOW, &params).shrinkage().clone();
+    let alike = |replica| {
+        BeliefCache::compute(replica, own, NOW, &params)
+            .shrinkage()
+            .clone()
+    };
     assert_eq!(alike(&with), alike(&without));
     assert_eq!(
         audit::novelty(&with, NOW, &params),
@@ -377,7 +381,7 @@ fn list_and_stats_exclude_measures() {
     assert_eq!(rows.len(), 2, "one choice for each model: {rows:?}");
     assert!(
         rows.iter()
-            .all(|row| model_of(&row.body).is_some() && !row.signal.is_measure())
+            .all(|row| chosen_model(&row.body).is_some() && !row.signal.is_measure())
     );
     let stats = world.base.stats(tenant, world.now);
     assert_eq!(stats.signals.values().sum::<u64>(), 2);

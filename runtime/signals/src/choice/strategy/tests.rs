@@ -23,7 +23,7 @@ fn expected_after(runs: &[(&str, u32, u32)], broken: &[&str], asked: &str) -> Su
         writer.write_scope(&mut replica, &scope(kind));
         let key = CellKey {
             signal: WAY,
-            scope: ScopeId::of(&scope(kind)),
+            scope: ScopeId::from_path(&scope(kind)),
             bundle: BundleClass::default(),
         };
         let n = n << 16;
@@ -39,7 +39,7 @@ fn expected_after(runs: &[(&str, u32, u32)], broken: &[&str], asked: &str) -> Su
         });
     }
     let reader = ReadContext {
-        view: &BeliefCache::of(&replica, OURS, NOW, &params),
+        view: &BeliefCache::compute(&replica, OURS, NOW, &params),
         bundle: BundleClass::default(),
         now: NOW,
         params: &params,

@@ -219,7 +219,7 @@ struct BatchHeader {
 
 /// Decodes a batch. Fails only if the header is unreadable. Otherwise returns every valid value, and an error for each
 /// invalid one. `common` must be the list of origins that the encoder was given.
-pub fn unpack(bytes: &[u8], common: &[FactOrigin]) -> Result<DecodedBatch, FactDecodeError> {
+pub fn decode_batch(bytes: &[u8], common: &[FactOrigin]) -> Result<DecodedBatch, FactDecodeError> {
     let (version, rest) = bytes.split_first().ok_or(FactDecodeError::Truncated)?;
     if *version >= VERSION_END {
         return Err(FactDecodeError::NewerVersion);
@@ -258,10 +258,10 @@ fn read_header(from: &mut ByteReader<'_>, common: &[FactOrigin]) -> Result<Batch
         .map(|_| from.array().map(|bytes| ScopeId(u64::from_be_bytes(bytes))))
         .collect::<Result<_, _>>()?;
     let bundles = (0..from.count(4, DICTIONARY_ENTRIES_MAX)?)
-        .map(|_| values::bundle(from))
+        .map(|_| values::read_bundle(from))
         .collect::<Result<_, _>>()?;
     let signals = (0..from.count(16, DICTIONARY_ENTRIES_MAX)?)
-        .map(|_| values::signal_id(from))
+        .map(|_| values::read_signal_id(from))
         .collect::<Result<_, _>>()?;
     Ok(BatchHeader {
         base,
@@ -305,8 +305,8 @@ fn read_content(
 ) -> Result<Fact, FactDecodeError> {
     Ok(match kind {
         kind::SIGNAL => {
-            let id = values::signal_id(from)?;
-            let signal = Box::new(values::signal(from, id, origin)?);
+            let id = values::read_signal_id(from)?;
+            let signal = Box::new(values::read_signal(from, id, origin)?);
             Fact::Signal { stamp, signal }
         }
         kind::SCOPE => {
@@ -323,34 +323,34 @@ fn read_content(
                 scope: read_indexed(from, &front.scopes)?,
                 bundle: read_indexed(from, &front.bundles)?,
             },
-            cell: values::cell(from, stamp, front.base)?,
+            cell: values::read_cell(from, stamp, front.base)?,
         },
         kind::SCOPE_CELL => Fact::ScopeCell {
             origin,
             scope: read_indexed(from, &front.scopes)?,
-            cell: values::scope_cell(from, stamp, front.base)?,
+            cell: values::read_scope_cell(from, stamp, front.base)?,
         },
         kind::ALIAS => Fact::Alias {
             origin,
             stamp,
             alias: Alias {
-                stands: values::signal_id(from)?,
-                follows: values::signal_id(from)?,
+                stands: values::read_signal_id(from)?,
+                follows: values::read_signal_id(from)?,
             },
         },
         kind::TOMB => Fact::Tomb {
             stamp,
             tomb: Tombstone {
                 by: origin,
-                target: values::target(from)?,
-                why: values::reason(from)?,
+                target: values::read_target(from)?,
+                why: values::read_reason(from)?,
                 at: from.varint()?,
             },
         },
         _ if is_extension_kind(kind) => Fact::Other {
             origin,
             stamp,
-            other: Box::new(values::extension(from, kind)?),
+            other: Box::new(values::read_extension(from, kind)?),
         },
         _ => return Err(FactDecodeError::Malformed),
     })

@@ -6,7 +6,7 @@
 
 use anthill_contracts::codes::{self, Code};
 
-use super::batch::{BatchEncoder, DecodedBatch, unpack};
+use super::batch::{BatchEncoder, DecodedBatch, decode_batch};
 use super::bytes::ByteReader;
 use super::{FactDecodeError, VERSION, VERSION_END};
 use crate::facts::fact::Fact;
@@ -79,12 +79,12 @@ fn put_batch(out: &mut Vec<u8>, packer: BatchEncoder<'_>) {
 }
 
 /// Decodes a snapshot, skipping invalid facts.
-pub fn read_snapshot(bytes: &[u8]) -> Result<Vec<Fact>, SnapshotError> {
-    open_snapshot(bytes).map(|batch| batch.facts)
+pub fn decode_snapshot(bytes: &[u8]) -> Result<Vec<Fact>, SnapshotError> {
+    decode_snapshot_with_errors(bytes).map(|batch| batch.facts)
 }
 
 /// Decodes a snapshot, returning its valid facts and the errors for the others.
-pub fn open_snapshot(bytes: &[u8]) -> Result<DecodedBatch, SnapshotError> {
+pub fn decode_snapshot_with_errors(bytes: &[u8]) -> Result<DecodedBatch, SnapshotError> {
     let Some((content, hash)) = bytes.split_last_chunk::<32>() else {
         return Err(SnapshotError::NotASnapshot);
     };
@@ -112,7 +112,7 @@ fn read_batches(bytes: &[u8]) -> Result<DecodedBatch, FactDecodeError> {
         if length == 0 {
             break;
         }
-        let batch = unpack(from.take(length as usize)?, &[])?;
+        let batch = decode_batch(from.take(length as usize)?, &[])?;
         let before = all.facts.len() + all.errors.len();
         all.positions
             .extend(batch.positions.iter().map(|place| before + place));

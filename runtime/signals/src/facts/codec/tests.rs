@@ -9,8 +9,8 @@ use anthill_contracts::knowledge::signal::{
 use anthill_contracts::ports::clock::Timestamp;
 use proptest::prelude::*;
 
-use super::batch::{BatchEncoder, unpack};
-use super::snapshot::{SnapshotError, encode_snapshot, open_snapshot, read_snapshot};
+use super::batch::{BatchEncoder, decode_batch};
+use super::snapshot::{SnapshotError, decode_snapshot, decode_snapshot_with_errors, encode_snapshot};
 use super::{FactDecodeError, check, decode_row, encode_row, row_key};
 use crate::facts::dedup;
 use crate::facts::fact::{
@@ -233,7 +233,7 @@ fn every_fact_round_trips_as_a_row() {
 #[test]
 fn every_fact_round_trips_in_a_batch() {
     let written = mixed(2, 3000);
-    let batch = unpack(&packed(&written, &[]), &[]).expect("a batch");
+    let batch = decode_batch(&packed(&written, &[]), &[]).expect("a batch");
     assert_eq!(batch.facts, written);
     assert_eq!(batch.errors, []);
 }
@@ -247,9 +247,9 @@ fn common_origin_list_saves_bytes_losslessly() {
     let alone = packed(&written, &[]);
     let shared = packed(&written, &common);
     assert!(shared.len() + 100 < alone.len());
-    assert_eq!(unpack(&shared, &common).expect("a batch").facts, written);
+    assert_eq!(decode_batch(&shared, &common).expect("a batch").facts, written);
     assert_eq!(
-        unpack(&shared, &common[..3]),
+        decode_batch(&shared, &common[..3]),
         Err(FactDecodeError::Malformed),
         "a reader without the list cannot guess it"
     );
@@ -316,26 +316,29 @@ fn a_cell_takes_less_than_sixty_bytes() {
 fn a_snapshot_is_read_whole_or_not_at_all() {
     let written = mixed(6, 3000);
     let bytes = encode_snapshot(&written);
-    assert_eq!(read_snapshot(&bytes).as_ref(), Ok(&written));
+    assert_eq!(decode_snapshot(&bytes).as_ref(), Ok(&written));
     for cut in [0, 7, 8, 9, 40, bytes.len() / 2, bytes.len() - 1] {
-        assert!(read_snapshot(&bytes[..cut]).is_err(), "cut at {cut}");
+        assert!(decode_snapshot(&bytes[..cut]).is_err(), "cut at {cut}");
     }
     let mut random = fastrand::Rng::with_seed(7);
     for _ in 0..200 {
         let mut changed = bytes.clone();
         let place = random.usize(0..changed.len());
         changed[place] ^= 1 << random.u8(0..8);
-        assert!(read_snapshot(&changed).is_err(), "changed at {place}");
+        assert!(decode_snapshot(&changed).is_err(), "changed at {place}");
     }
     assert_eq!(
-        read_snapshot(b"SQLite format 3"),
+        decode_snapshot(b"SQLite format 3"),
         Err(SnapshotError::NotASnapshot)
     );
     let mut newer = bytes;
     newer[8] = 200;
-    assert_eq!(read_snapshot(&newer), Err(SnapshotError::Newer { version: 200 }));
     assert_eq!(
-        read_snapshot(&encode_snapshot(&[])),
+        decode_snapshot(&newer),
+        Err(SnapshotError::Newer { version: 200 })
+    );
+    assert_eq!(
+        decode_snapshot(&encode_snapshot(&[])),
         Ok(Vec::new()),
         "an empty one is one, too"
     );
@@ -398,11 +401,11 @@ fn invalid_value_is_skipped_and_reported() {
     ];
     for (fact, flaw) in bad {
         assert_eq!(check(&fact), Err(flaw));
-        let batch = unpack(&packed(&[of(good), fact, of(good)], &[]), &[]).expect("a batch");
+        let batch = decode_batch(&packed(&[of(good), fact, of(good)], &[]), &[]).expect("a batch");
         assert_eq!(batch.facts, [of(good), of(good)]);
         assert_eq!(batch.errors, [flaw]);
     }
-    let opened = open_snapshot(&encode_snapshot(&[of(good), of(never)])).expect("whole");
+    let opened = decode_snapshot_with_errors(&encode_snapshot(&[of(good), of(never)])).expect("whole");
     assert_eq!((opened.facts.len(), opened.errors.len()), (1, 1));
 }
 

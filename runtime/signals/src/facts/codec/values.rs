@@ -27,14 +27,14 @@ pub(super) fn put_bundle(out: &mut Vec<u8>, bundle: BundleClass) {
     out.extend_from_slice(&bundle.exact.to_be_bytes());
 }
 
-pub(super) fn bundle(from: &mut ByteReader<'_>) -> Result<BundleClass, FactDecodeError> {
+pub(super) fn read_bundle(from: &mut ByteReader<'_>) -> Result<BundleClass, FactDecodeError> {
     Ok(BundleClass {
         family: u16::from_be_bytes(from.array()?),
         exact: u16::from_be_bytes(from.array()?),
     })
 }
 
-pub(super) fn signal_id(from: &mut ByteReader<'_>) -> Result<SignalId, FactDecodeError> {
+pub(super) fn read_signal_id(from: &mut ByteReader<'_>) -> Result<SignalId, FactDecodeError> {
     Ok(SignalId::from_bytes(from.array()?))
 }
 
@@ -44,7 +44,7 @@ fn put_sums(out: &mut Vec<u8>, sums: &EvidenceSums) {
     put_signed(out, sums.adv);
 }
 
-fn sums(from: &mut ByteReader<'_>) -> Result<EvidenceSums, FactDecodeError> {
+fn read_sums(from: &mut ByteReader<'_>) -> Result<EvidenceSums, FactDecodeError> {
     Ok(EvidenceSums {
         n: from.varint_as()?,
         y: from.varint_as()?,
@@ -57,7 +57,7 @@ fn put_time(out: &mut Vec<u8>, at: u64, base: u64) {
     put_signed(out, at.wrapping_sub(base).cast_signed());
 }
 
-fn time(from: &mut ByteReader<'_>, base: u64) -> Result<u64, FactDecodeError> {
+fn read_time(from: &mut ByteReader<'_>, base: u64) -> Result<u64, FactDecodeError> {
     Ok(base.wrapping_add(from.signed_varint()?.cast_unsigned()))
 }
 
@@ -73,19 +73,19 @@ pub(super) fn put_cell(out: &mut Vec<u8>, cell: &EvidenceCell, base: u64) {
     out.push(cell.era);
 }
 
-pub(super) fn cell(
+pub(super) fn read_cell(
     from: &mut ByteReader<'_>,
     stamp: Stamp,
     base: u64,
 ) -> Result<EvidenceCell, FactDecodeError> {
     Ok(EvidenceCell {
         stamp,
-        at: time(from, base)?,
+        at: read_time(from, base)?,
         regime: from.byte()?,
         harm: from.byte()?,
         total: from.varint_as()?,
-        slow: sums(from)?,
-        fast: sums(from)?,
+        slow: read_sums(from)?,
+        fast: read_sums(from)?,
         held_n: from.varint_as()?,
         held_y: from.varint_as()?,
         era: from.byte()?,
@@ -105,22 +105,22 @@ pub(super) fn put_scope_cell(out: &mut Vec<u8>, cell: &ScopeCell, base: u64) {
     }
 }
 
-pub(super) fn scope_cell(
+pub(super) fn read_scope_cell(
     from: &mut ByteReader<'_>,
     stamp: Stamp,
     base: u64,
 ) -> Result<ScopeCell, FactDecodeError> {
     let mut cell = ScopeCell {
         stamp,
-        at: time(from, base)?,
-        slow: sums(from)?,
-        fast: sums(from)?,
+        at: read_time(from, base)?,
+        slow: read_sums(from)?,
+        fast: read_sums(from)?,
         control_n: from.varint_as()?,
         control_y: from.varint_as()?,
         votes: Vec::new(),
     };
     for _ in 0..from.count(17, VOTES_MAX)? {
-        cell.votes.push((signal_id(from)?, from.byte()?));
+        cell.votes.push((read_signal_id(from)?, from.byte()?));
     }
     Ok(cell)
 }
@@ -178,7 +178,7 @@ pub(super) fn put_signal(out: &mut Vec<u8>, signal: &Signal) {
     put_text(out, &signal.source);
 }
 
-pub(super) fn signal(
+pub(super) fn read_signal(
     from: &mut ByteReader<'_>,
     id: SignalId,
     author: FactOrigin,
@@ -206,10 +206,12 @@ pub(super) fn signal(
             _ => return Err(FactDecodeError::Malformed),
         },
         tokens: from.varint_as()?,
-        trigger: trigger(from)?,
+        trigger: read_trigger(from)?,
         parents: {
             let count = from.count(16, LIST_MAX)?;
-            (0..count).map(|_| signal_id(from)).collect::<Result<_, _>>()?
+            (0..count)
+                .map(|_| read_signal_id(from))
+                .collect::<Result<_, _>>()?
         },
         born_in: match from.byte()? {
             0 => None,
@@ -217,7 +219,7 @@ pub(super) fn signal(
             _ => return Err(FactDecodeError::Malformed),
         },
         created: Timestamp(from.varint()?),
-        bundle: bundle(from)?,
+        bundle: read_bundle(from)?,
         share: match from.byte()? {
             0 => Visibility::Private,
             1 => Visibility::Tenant,
@@ -229,7 +231,7 @@ pub(super) fn signal(
     })
 }
 
-fn trigger(from: &mut ByteReader<'_>) -> Result<Trigger, FactDecodeError> {
+fn read_trigger(from: &mut ByteReader<'_>) -> Result<Trigger, FactDecodeError> {
     let mut trigger = Trigger::default();
     for _ in 0..from.count(2, LIST_MAX)? {
         let name = from.text(TEXT_BYTES_MAX)?;
@@ -258,9 +260,9 @@ pub(super) fn put_target(out: &mut Vec<u8>, target: TombstoneTarget) {
     }
 }
 
-pub(super) fn target(from: &mut ByteReader<'_>) -> Result<TombstoneTarget, FactDecodeError> {
+pub(super) fn read_target(from: &mut ByteReader<'_>) -> Result<TombstoneTarget, FactDecodeError> {
     Ok(match from.byte()? {
-        0 => TombstoneTarget::Signal(signal_id(from)?),
+        0 => TombstoneTarget::Signal(read_signal_id(from)?),
         1 => TombstoneTarget::Origin(from.origin()?),
         2 => TombstoneTarget::Tenant(from.tenant()?),
         _ => return Err(FactDecodeError::Malformed),
@@ -275,7 +277,7 @@ pub(super) fn put_reason(out: &mut Vec<u8>, reason: TombstoneReason) {
     });
 }
 
-pub(super) fn reason(from: &mut ByteReader<'_>) -> Result<TombstoneReason, FactDecodeError> {
+pub(super) fn read_reason(from: &mut ByteReader<'_>) -> Result<TombstoneReason, FactDecodeError> {
     Ok(match from.byte()? {
         0 => TombstoneReason::Quarantine,
         1 => TombstoneReason::Equivocation,
@@ -295,10 +297,10 @@ pub(super) fn put_about(out: &mut Vec<u8>, about: Option<SignalId>) {
     }
 }
 
-pub(super) fn about(from: &mut ByteReader<'_>) -> Result<Option<SignalId>, FactDecodeError> {
+pub(super) fn read_about(from: &mut ByteReader<'_>) -> Result<Option<SignalId>, FactDecodeError> {
     Ok(match from.byte()? {
         0 => None,
-        1 => Some(signal_id(from)?),
+        1 => Some(read_signal_id(from)?),
         _ => return Err(FactDecodeError::Malformed),
     })
 }
@@ -321,11 +323,11 @@ pub(super) fn put_extension(out: &mut Vec<u8>, fact: &ExtensionFact) {
     put_bytes(out, &fact.content);
 }
 
-pub(super) fn extension(from: &mut ByteReader<'_>, kind: u8) -> Result<ExtensionFact, FactDecodeError> {
+pub(super) fn read_extension(from: &mut ByteReader<'_>, kind: u8) -> Result<ExtensionFact, FactDecodeError> {
     Ok(ExtensionFact {
         kind,
         at: from.varint()?,
-        about: about(from)?,
+        about: read_about(from)?,
         key: bytes(from, EXTENSION_KEY_BYTES_MAX)?,
         content: bytes(from, EXTENSION_CONTENT_BYTES_MAX)?,
     })

@@ -219,7 +219,7 @@ proptest! {
         prop_assert_eq!(&codec::decode_row(&key, &value).expect("a row"), &written);
         let mut packer = codec::BatchEncoder::new(&[]);
         packer.push(&written);
-        let batch = codec::unpack(&packer.finish(), &[]).expect("a batch");
+        let batch = codec::decode_batch(&packer.finish(), &[]).expect("a batch");
         prop_assert_eq!(batch.facts, vec![written]);
     }
 

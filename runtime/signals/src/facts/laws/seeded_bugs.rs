@@ -108,7 +108,7 @@ fn credits_fairly(bug: Option<SeededBug>, seed: u64) -> bool {
             enter(&mut account, &shown);
         }
         let run = CreditedRun {
-            scope: ScopeId::of(&scope_path("read/text")),
+            scope: ScopeId::from_path(&scope_path("read/text")),
             bundle: BundleClass::default(),
             y: dice.below(1_001) as f64 / 1_000.0,
             class: EvidenceClass::Verifier,
@@ -159,7 +159,7 @@ fn votes_fairly(is_of_two: bool, seed: u64) -> bool {
     let params = Params::default();
     let mut dice = Dice(seed);
     let mut replica = Replica::new(&params);
-    let scope = ScopeId::of(&scope_path("plan"));
+    let scope = ScopeId::from_path(&scope_path("plan"));
     let active = 1 + dice.below(60);
     let voters = dice.below(active + 1);
     for node in 1..=active {
@@ -174,7 +174,7 @@ fn votes_fairly(is_of_two: bool, seed: u64) -> bool {
     let regimes = if is_of_two {
         ScopeRegimes::with_quorum_of_two(&replica, scope, START_MS, &params, |_| true)
     } else {
-        ScopeRegimes::of(
+        ScopeRegimes::compute(
             &replica,
             scope,
             START_MS,

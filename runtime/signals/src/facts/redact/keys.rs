@@ -29,17 +29,17 @@ const RUN_MIN: usize = 12;
 
 /// Locates a Base64 secret. Paths and assignments use the same alphabet, so they are left to `locate_word`,
 /// which masks only their random parts.
-pub(super) fn base64(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
+pub(super) fn locate_base64(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
     let value = match found.text.split_once('=') {
         Some((_, value)) if value.len() >= RANDOM_MIN => value,
         _ => found.text,
     };
     let is_path = value.contains(['-', '_']) || found.before.ends_with('.') || value.split('/').any(is_hex);
     let is_encoded = value.contains('+') || value.ends_with('=') || (value.contains('/') && !is_path);
-    (is_encoded && value.contains(char::is_uppercase) && is_random(value)).then(|| found.range_of(value))
+    (is_encoded && value.contains(char::is_uppercase) && is_random(value)).then(|| found.suffix_range(value))
 }
 
-pub(super) fn word(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
+pub(super) fn locate_word(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
     let word = found.text;
     let has_prefix = PREFIX.find(word).is_some_and(|prefix| {
         let rest = &word[prefix.end()..];

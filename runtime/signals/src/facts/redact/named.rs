@@ -65,7 +65,7 @@ enum ValueSyntax {
 }
 
 /// Locates the secret that follows a name.
-pub(super) fn value(name: &RedactionCandidate<'_>) -> Option<Range<usize>> {
+pub(super) fn locate_value(name: &RedactionCandidate<'_>) -> Option<Range<usize>> {
     let joint = SEPARATOR
         .captures(name.after)
         .filter(|_| !name.after.starts_with("::"))?;

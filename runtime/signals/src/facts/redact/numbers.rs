@@ -29,14 +29,14 @@ const DIGITS_MIN: usize = 9;
 /// Minimum number of digits in a card number.
 const CARD_DIGITS_MIN: usize = 13;
 
-pub(super) fn iban(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
+pub(super) fn locate_iban(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
     let is_in_key = found.after.starts_with(['-', '+', '/']) || found.before.ends_with(['-', '+', '/']);
-    let digits = digits(found.text);
+    let digits = count_digits(found.text);
     (!is_in_key && digits >= DIGITS_MIN && digits * 2 >= found.text.len()).then(|| found.range())
 }
 
-pub(super) fn long(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
-    let digits = digits(found.text);
+pub(super) fn locate_long(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
+    let digits = count_digits(found.text);
     if digits < DIGITS_MIN {
         return None;
     }
@@ -59,13 +59,13 @@ pub(super) fn long(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
     (!is_decimal && !is_name && !groups().all(is_constant)).then(|| found.range())
 }
 
-pub(super) fn labelled(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
+pub(super) fn locate_labelled(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
     let number = &found.text[found.text.find(char::is_numeric)?..];
     let is_date = number.split('-').map(str::len).eq([4, 2, 2]);
-    (!is_date).then(|| found.range_of(number))
+    (!is_date).then(|| found.suffix_range(number))
 }
 
-fn digits(text: &str) -> usize {
+fn count_digits(text: &str) -> usize {
     text.chars().filter(|c| c.is_numeric()).count()
 }
 

@@ -120,8 +120,8 @@ impl CellTable {
     }
 
     /// Returns the keys of a signal, sorted.
-    pub(super) fn keys_of(&self, signal: SignalId) -> Vec<CellKey> {
-        let slots = self.slots_of(signal);
+    pub(super) fn keys_for_signal(&self, signal: SignalId) -> Vec<CellKey> {
+        let slots = self.slots_for_signal(signal);
         let mut keys: Vec<CellKey> = slots.map(|slot| self.slots[slot as usize].key).collect();
         keys.sort_unstable();
         keys
@@ -135,13 +135,15 @@ impl CellTable {
     /// Returns the slot of a key.
     pub(super) fn slot(&self, key: &CellKey) -> Option<u32> {
         if self.index.is_empty() {
-            return self.slots_of(key.signal).find(|slot| self.key_of(*slot) == key);
+            return self
+                .slots_for_signal(key.signal)
+                .find(|slot| self.slot_key(*slot) == key);
         }
         self.index.get(key).copied()
     }
 
     /// Returns the cells of a slot, in origin order.
-    pub(super) fn in_slot<'a>(
+    pub(super) fn cells_in_slot<'a>(
         &'a self,
         slot: Option<u32>,
         logs: &'a StreamLogs,
@@ -153,7 +155,7 @@ impl CellTable {
         })
     }
 
-    pub(super) fn key_of(&self, slot: u32) -> &CellKey {
+    pub(super) fn slot_key(&self, slot: u32) -> &CellKey {
         &self.slots[slot as usize].key
     }
 
@@ -174,7 +176,7 @@ impl CellTable {
     }
 
     /// Returns the cell at an index of a slot.
-    pub(super) fn at(&self, slot: u32, place: usize, logs: &StreamLogs) -> EvidenceCell {
+    pub(super) fn cell_at(&self, slot: u32, place: usize, logs: &StreamLogs) -> EvidenceCell {
         let packed = &self.slots[slot as usize].cells[place];
         packed.unpack(logs.at(packed.stream()).stream.inc)
     }
@@ -274,7 +276,7 @@ impl CellTable {
     }
 
     /// Returns the slots of a signal.
-    pub(super) fn slots_of(&self, signal: SignalId) -> impl Iterator<Item = u32> + '_ {
+    pub(super) fn slots_for_signal(&self, signal: SignalId) -> impl Iterator<Item = u32> + '_ {
         let slots = self.by_signal.starting_at((signal, 0));
         slots.map_while(move |((of, slot), ())| (*of == signal).then_some(*slot))
     }

@@ -54,7 +54,7 @@ impl Replica {
     /// Runs `change`, which returns whether it inserted `fact`, and updates the counts, the undo log and the
     /// fingerprint.
     pub(super) fn track_change(&mut self, fact: &Fact, change: impl FnOnce(&mut Self) -> bool) {
-        let undo = self.undo_for(fact);
+        let undo = self.undo_record_for(fact);
         let before = self
             .changes
             .fingerprint
@@ -78,7 +78,7 @@ impl Replica {
 
     /// Tracks the removal of a fact.
     pub(super) fn track_removal(&mut self, fact: Fact) {
-        self.history.forget(UndoSubject::of(&fact));
+        self.history.forget(UndoSubject::from_fact(&fact));
         self.changes.count += 1;
         self.changes.removals += 1;
         self.changes.fingerprint = None;
@@ -98,18 +98,18 @@ impl Replica {
                 let family = bundle.family.to_le_bytes();
                 let exact = bundle.exact.to_le_bytes();
                 let id = SignalId::of_parts(&[key.signal.as_bytes(), &scope, &family, &exact]);
-                odd(id).wrapping_mul(runs.into())
+                odd_multiplier(id).wrapping_mul(runs.into())
             }
             // Count the tallies too: a run that was shown nothing changes no cell, so a recurring task would
             // otherwise get the same seed again.
             EntryKey::Other(id, origin) if id.kind == TALLY_KIND => {
-                let tally = self.extension(id, origin).and_then(RunTally::read);
+                let tally = self.extension(id, origin).and_then(RunTally::from_fact);
                 let runs: u64 = tally
                     .iter()
                     .flat_map(|tally| tally.periods.values())
                     .map(RunSums::runs)
                     .sum();
-                odd(SignalId::from_bytes(id.hash)).wrapping_mul(runs.into())
+                odd_multiplier(SignalId::from_bytes(id.hash)).wrapping_mul(runs.into())
             }
             _ => 0,
         }
@@ -125,12 +125,12 @@ impl Replica {
         let tenants: BTreeSet<u128> = authors.map(|author| author.tenant).collect();
         let is_dead =
             self.signal(id).is_some_and(|signal| !signal.body.is_outage()) && self.is_signal_revoked(id);
-        odd(id).wrapping_mul(tenants.len() as u128 + (u128::from(is_dead) << 32))
+        odd_multiplier(id).wrapping_mul(tenants.len() as u128 + (u128::from(is_dead) << 32))
     }
 }
 
 /// Returns the ID with its lowest bit set. Multiples of an odd number stay distinct under wrapping
 /// multiplication.
-const fn odd(id: SignalId) -> u128 {
+const fn odd_multiplier(id: SignalId) -> u128 {
     u128::from_le_bytes(*id.as_bytes()) | 1
 }

@@ -78,7 +78,7 @@ impl ExtensionTable {
     }
 
     /// Returns the entries about a signal whose kind is `kind` or higher, in order.
-    pub(super) fn about(&self, signal: SignalId, kind: u8) -> impl Iterator<Item = EntryKey> + '_ {
+    pub(super) fn entries_about(&self, signal: SignalId, kind: u8) -> impl Iterator<Item = EntryKey> + '_ {
         let least = ExtensionId { kind, hash: [0; 16] };
         let from = (signal, least, FactOrigin::default());
         let about = self.by_signal.starting_at(from).map(|(key, ())| key);

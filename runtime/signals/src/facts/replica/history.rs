@@ -157,11 +157,11 @@ impl UndoLog {
     /// Returns the subject's value in the version being read, if it has changed since.
     pub(super) fn previous_value(&self, subject: impl FnOnce() -> UndoSubject) -> Option<&PreviousValue> {
         let version = self.selected.filter(|_| !self.records.is_empty())?;
-        self.first(subject(), version..u64::MAX)
+        self.first_record(subject(), version..u64::MAX)
     }
 
     /// Returns whether an entry exists in the version being read, given that it exists now.
-    pub(super) fn has(&self, entry: EntryKey) -> bool {
+    pub(super) fn entry_existed(&self, entry: EntryKey) -> bool {
         self.previous_value(|| UndoSubject::Entry(entry)) != Some(&PreviousValue::Absent)
     }
 
@@ -176,12 +176,12 @@ impl UndoLog {
     /// Returns the newest pinned version, if it has no record for this subject yet.
     fn unrecorded_version(&self, subject: UndoSubject) -> Option<u64> {
         let (newest, _) = self.pins.last_key_value()?;
-        self.first(subject, *newest..u64::MAX)
+        self.first_record(subject, *newest..u64::MAX)
             .is_none()
             .then_some(*newest)
     }
 
-    fn first(&self, subject: UndoSubject, versions: std::ops::Range<u64>) -> Option<&PreviousValue> {
+    fn first_record(&self, subject: UndoSubject, versions: std::ops::Range<u64>) -> Option<&PreviousValue> {
         let mut records = self
             .records
             .range((subject, versions.start)..(subject, versions.end));
@@ -195,7 +195,7 @@ impl UndoLog {
         for (version, subjects) in self.by_version.range(versions) {
             let reader = self.pins.range(..=version).next_back().map(|(reader, _)| *reader);
             let is_unneeded = |subject: &&UndoSubject| {
-                reader.is_none_or(|reader| self.first(**subject, reader..*version).is_some())
+                reader.is_none_or(|reader| self.first_record(**subject, reader..*version).is_some())
             };
             unneeded.extend(
                 subjects
@@ -228,10 +228,10 @@ impl UndoLog {
 
 impl UndoSubject {
     /// Returns the subject that a fact changes.
-    pub fn of(fact: &Fact) -> Self {
+    pub fn from_fact(fact: &Fact) -> Self {
         match fact {
             Fact::Signal { signal, .. } => {
-                Self::Signal(ScopeId::tree_of(&signal.scope), signal.id, signal.author)
+                Self::Signal(ScopeId::for_tree(&signal.scope), signal.id, signal.author)
             }
             _ => Self::Entry(fact.entry()),
         }
@@ -240,7 +240,7 @@ impl UndoSubject {
 
 impl PreviousValue {
     /// Returns the record for an entry that had this value, or `None` if changes to such values are not undone.
-    fn of(value: Option<&Fact>) -> Option<Self> {
+    fn from_fact(value: Option<&Fact>) -> Option<Self> {
         match value {
             None => Some(Self::Absent),
             Some(Fact::Cell { cell, .. }) => Some(Self::Cell(*cell)),
@@ -262,15 +262,18 @@ impl Replica {
     }
 
     /// Returns the undo record to add if this fact turns out to change its entry.
-    pub(super) fn undo_for(&self, fact: &Fact) -> Option<(UndoSubject, PreviousValue)> {
+    pub(super) fn undo_record_for(&self, fact: &Fact) -> Option<(UndoSubject, PreviousValue)> {
         let applies_at_once = matches!(fact, Fact::Tomb { .. })
             || matches!(fact, Fact::Other { other, .. } if other.kind != SHORTLIST);
         if self.history.pins.is_empty() || applies_at_once {
             return None;
         }
-        let subject = UndoSubject::of(fact);
+        let subject = UndoSubject::from_fact(fact);
         self.history.unrecorded_version(subject)?;
-        Some((subject, PreviousValue::of(self.fact(fact.entry()).as_ref())?))
+        Some((
+            subject,
+            PreviousValue::from_fact(self.fact(fact.entry()).as_ref())?,
+        ))
     }
 
     /// Adds undo records so that reads at `version` see the facts in `copy`, a full copy of the replica. Call
@@ -281,10 +284,11 @@ impl Replica {
             fact.origin() != FactOrigin::BUILTIN && !matches!(fact, Fact::Tomb { .. } | Fact::Other { .. })
         };
         for fact in self.facts().filter(is_versioned).collect::<Vec<_>>() {
-            let subject = UndoSubject::of(&fact);
+            let subject = UndoSubject::from_fact(&fact);
             let then = copy.get(&fact.entry());
-            let differs = then != Some(&fact) || self.history.first(subject, version..u64::MAX).is_some();
-            if let Some(earlier) = PreviousValue::of(then).filter(|_| differs) {
+            let differs =
+                then != Some(&fact) || self.history.first_record(subject, version..u64::MAX).is_some();
+            if let Some(earlier) = PreviousValue::from_fact(then).filter(|_| differs) {
                 self.history.insert((subject, version), earlier);
             }
         }

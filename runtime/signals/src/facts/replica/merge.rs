@@ -137,7 +137,7 @@ impl Replica {
             Fact::Cell { key, cell, .. } => return self.insert_cell(*key, number, *cell, now),
             Fact::Signal { stamp, signal } => {
                 let value = (*stamp, Arc::new(Signal::clone(signal)));
-                self.trees.insert((ScopeId::tree_of(&signal.scope), signal.id));
+                self.trees.insert((ScopeId::for_tree(&signal.scope), signal.id));
                 if matches!(signal.body, SignalBody::Action { .. }) {
                     self.actions.insert(signal.id);
                 }
@@ -147,7 +147,7 @@ impl Replica {
                 held.claims.merge(origin, value)
             }
             Fact::Scope { path, .. } => {
-                let claims = self.scopes.entry(ScopeId::of(path)).or_default();
+                let claims = self.scopes.entry(ScopeId::from_path(path)).or_default();
                 claims.merge(origin, (stamp, path.clone()))
             }
             Fact::ScopeCell { scope, cell, .. } => self
@@ -220,7 +220,9 @@ impl Replica {
         let origin = self.logs.at(number).stream.origin;
         let slot = self.cells.slot_or_insert(key);
         let place = self.cells.position(slot, number, &self.logs);
-        let held = place.ok().map(|place| self.cells.at(slot, place, &self.logs));
+        let held = place
+            .ok()
+            .map(|place| self.cells.cell_at(slot, place, &self.logs));
         let before = held.map(|held| held.stamp);
         if let Some(held) = held {
             if held == cell || self.is_older(&cell, &held) {
@@ -294,7 +296,7 @@ impl Replica {
             self.rejected += 1;
             return FactMergeOutcome::Full;
         }
-        let place = (fact.at(), fact.stream(), fact.stamp().seq);
+        let place = (fact.time_ms(), fact.stream(), fact.stamp().seq);
         self.parked.insert(place, (fact, None));
         FactMergeOutcome::Parked
     }
@@ -332,7 +334,10 @@ impl Replica {
 
     #[cfg(test)]
     fn is_resurrected_by_bug(&self, target: TombstoneTarget, fact: &Fact) -> bool {
-        self.bugs.tomb_resurrection && self.tombstone(target).is_some_and(|tomb| fact.at() > tomb.at)
+        self.bugs.tomb_resurrection
+            && self
+                .tombstone(target)
+                .is_some_and(|tomb| fact.time_ms() > tomb.at)
     }
 
     /// Returns the strongest reason among a target's unexpired tombstones.
@@ -360,11 +365,13 @@ impl Replica {
             TombstoneTarget::Signal(id) if is_erasure => self.entries_about(id),
             TombstoneTarget::Signal(_) => return,
             TombstoneTarget::Origin(origin) => {
-                let mut written = self.written_by(|stream| stream.origin == origin);
+                let mut written = self.entries_written_by(|stream| stream.origin == origin);
                 written.retain(|entry| is_erasure || is_revoked_with_origin(*entry));
                 written
             }
-            TombstoneTarget::Tenant(tenant) => self.written_by(|stream| stream.origin.tenant == tenant),
+            TombstoneTarget::Tenant(tenant) => {
+                self.entries_written_by(|stream| stream.origin.tenant == tenant)
+            }
         };
         for entry in covered {
             if matches!(entry, EntryKey::Tomb(..)) {
@@ -382,20 +389,23 @@ impl Replica {
     }
 
     fn entries_about(&self, id: SignalId) -> Vec<EntryKey> {
-        let keys = self.cells.keys_of(id);
+        let keys = self.cells.keys_for_signal(id);
         let cells = keys
             .iter()
             .flat_map(|key| self.cells(key).map(|(origin, _)| EntryKey::Cell(*key, origin)));
         let claims = self.signals.get(id).map_or(&[][..], |held| held.claims.all());
         let signals = claims.iter().map(|(origin, _)| EntryKey::Signal(id, *origin));
-        cells.chain(signals).chain(self.extensions.about(id, 0)).collect()
+        cells
+            .chain(signals)
+            .chain(self.extensions.entries_about(id, 0))
+            .collect()
     }
 
     /// Returns whether a fact's tenant has evicted its signal since the fact was written.
     fn is_evicted(&self, fact: &Fact) -> bool {
         let is_decision = matches!(fact, Fact::Other { other, .. } if [notes::EVICTION, notes::SUCCESSOR, PIN_KIND].contains(&other.kind));
         let evicted_at = subject(fact).and_then(|id| self.evicted_at(id, fact.origin().tenant));
-        !is_decision && evicted_at >= Some(fact.at())
+        !is_decision && evicted_at >= Some(fact.time_ms())
     }
 
     /// Returns whether one of an origin's streams has used 7/8 of its entries. The rest is reserved for
@@ -421,11 +431,11 @@ impl Replica {
         }
     }
 
-    fn written_by(&self, is_meant: impl Fn(OriginStream) -> bool) -> Vec<EntryKey> {
+    fn entries_written_by(&self, is_meant: impl Fn(OriginStream) -> bool) -> Vec<EntryKey> {
         let logs = self.logs.iter().filter(|log| is_meant(log.stream));
         logs.flat_map(|log| {
             log.between(0, u64::MAX).map(|(_, item)| match item {
-                LogItem::Slot(slot) => EntryKey::Cell(*self.cells.key_of(slot), log.stream.origin),
+                LogItem::Slot(slot) => EntryKey::Cell(*self.cells.slot_key(slot), log.stream.origin),
                 LogItem::Entry(entry) => entry,
             })
         })
@@ -464,7 +474,7 @@ impl Replica {
         }
         match &fact {
             Fact::Signal { signal, .. } if self.signals.get(signal.id).is_none() => {
-                self.trees.remove((ScopeId::tree_of(&signal.scope), signal.id));
+                self.trees.remove((ScopeId::for_tree(&signal.scope), signal.id));
                 self.actions.remove(&signal.id);
             }
             Fact::Alias { alias, .. } if !self.aliases.contains_key(alias) => {
@@ -515,7 +525,7 @@ fn remove_claim_at<K: Ord, T: StampedValue>(
 
 /// Whether a fact's time is further in the future than clock skew explains.
 fn is_future_dated(fact: &Fact, now: u64) -> bool {
-    fact.at() > now.saturating_add(FUTURE_MS_MAX)
+    fact.time_ms() > now.saturating_add(FUTURE_MS_MAX)
 }
 
 /// Whether a fact is within the limits of its kind. Every replica rejects a fact that is not.
@@ -589,8 +599,8 @@ impl Replica {
 
     /// Whether a signal has any unexpired evidence.
     pub fn has_evidence(&self, id: SignalId, now: u64) -> bool {
-        self.cells.slots_of(id).any(|slot| {
-            let mut cells = self.cells.in_slot(Some(slot), &self.logs);
+        self.cells.slots_for_signal(id).any(|slot| {
+            let mut cells = self.cells.cells_in_slot(Some(slot), &self.logs);
             cells.any(|(_, cell)| !cell.is_expired(now, &self.params))
         })
     }
@@ -610,7 +620,7 @@ impl Replica {
     /// Finds the cells and the signals that may have expired. This scans all of them, and can run on a copy.
     pub fn expiry_candidates(&self, now: u64) -> ExpiryCandidates {
         let has_faded = |slot: &u32| {
-            let mut cells = self.cells.in_slot(Some(*slot), &self.logs);
+            let mut cells = self.cells.cells_in_slot(Some(*slot), &self.logs);
             cells.any(|(_, cell)| cell.is_expired(now, &self.params))
         };
         let slots = self.cells.slots().into_iter().filter(has_faded);
@@ -619,7 +629,7 @@ impl Replica {
             .iter()
             .filter(|(id, held)| self.expired_claims(*id, held, now).next().is_some());
         ExpiryCandidates {
-            keys: slots.map(|slot| *self.cells.key_of(slot)).collect(),
+            keys: slots.map(|slot| *self.cells.slot_key(slot)).collect(),
             signals: signals.map(|(id, _)| *id).collect(),
         }
     }
@@ -712,7 +722,7 @@ impl Replica {
             |signal: &&Arc<Signal>| !self.is_signal_revoked(signal.id) && !self.is_retired(signal.id, now);
         let of_tree = self
             .actions()
-            .filter(|signal| ScopeId::tree_of(&signal.scope) == ScopeId::tree_of(scope));
+            .filter(|signal| ScopeId::for_tree(&signal.scope) == ScopeId::for_tree(scope));
         let of_tenant = of_tree.filter(|signal| signal.author.tenant == tenant);
         of_tenant.filter(lives).take(ACTIONS_PER_TREE_MAX).count() == ACTIONS_PER_TREE_MAX
     }
@@ -735,7 +745,7 @@ impl Replica {
         kind: u8,
     ) -> impl Iterator<Item = (FactOrigin, &ExtensionFact)> + '_ {
         self.extensions
-            .about(signal, kind)
+            .entries_about(signal, kind)
             .map_while(move |entry| match entry {
                 EntryKey::Other(id, origin) if id.kind == kind => Some((origin, self.extension(id, origin)?)),
                 _ => None,

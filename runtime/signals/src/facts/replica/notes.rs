@@ -60,7 +60,7 @@ pub const KINDS: std::ops::RangeInclusive<u8> = TASK..=ERASURE;
 pub const TASK_BYTES_MAX: usize = 4000;
 
 /// Creates a note about a lesson. The writer sets its time.
-pub const fn about(kind: u8, lesson: SignalId, content: Vec<u8>) -> ExtensionFact {
+pub const fn new_for_lesson(kind: u8, lesson: SignalId, content: Vec<u8>) -> ExtensionFact {
     ExtensionFact {
         kind,
         at: 0,
@@ -71,7 +71,7 @@ pub const fn about(kind: u8, lesson: SignalId, content: Vec<u8>) -> ExtensionFac
 }
 
 /// Creates a note that is identified by a key instead of a lesson. The writer sets its time.
-pub const fn keyed(kind: u8, key: Vec<u8>, content: Vec<u8>) -> ExtensionFact {
+pub const fn new_keyed(kind: u8, key: Vec<u8>, content: Vec<u8>) -> ExtensionFact {
     ExtensionFact {
         kind,
         at: 0,
@@ -95,7 +95,7 @@ pub fn for_lesson(
 }
 
 /// Returns the job and the text of a note of the kind [`TASK`].
-pub fn task(note: &ExtensionFact) -> Option<(JobId, &str)> {
+pub fn decode_task(note: &ExtensionFact) -> Option<(JobId, &str)> {
     let (job, text) = note.content.split_first_chunk().filter(|_| note.kind == TASK)?;
     Some((
         JobId::from_bytes(*job),
@@ -106,20 +106,24 @@ pub fn task(note: &ExtensionFact) -> Option<(JobId, &str)> {
 }
 
 /// Returns the time of a tenant's latest decision on a lesson's successor, and that successor.
-pub fn succession(replica: &Replica, lesson: SignalId, tenant: u128) -> Option<(u64, Option<SignalId>)> {
+pub fn latest_successor_decision(
+    replica: &Replica,
+    lesson: SignalId,
+    tenant: u128,
+) -> Option<(u64, Option<SignalId>)> {
     let decisions = for_lesson(replica, SUCCESSOR, lesson, tenant).filter_map(|note| {
         let (at, successor) = note.content.split_first_chunk()?;
-        Some((u64::from_be_bytes(*at).min(note.at), ids(successor).next()))
+        Some((u64::from_be_bytes(*at).min(note.at), decode_ids(successor).next()))
     });
     decisions.max()
 }
 
 /// Returns the lesson that supersedes this one for a tenant, unless that lesson is revoked.
 pub fn successor(replica: &Replica, lesson: SignalId, tenant: u128) -> Option<SignalId> {
-    let (at, successor) = succession(replica, lesson, tenant)?;
+    let (at, successor) = latest_successor_decision(replica, lesson, tenant)?;
     // Two nodes may have superseded the two lessons in opposite directions.
     let is_reversed = |id: SignalId| {
-        succession(replica, id, tenant)
+        latest_successor_decision(replica, id, tenant)
             .is_some_and(|back| back.1 == Some(lesson) && (back.0, id) > (at, lesson))
     };
     successor.filter(|id| !replica.is_signal_revoked(*id) && !is_reversed(*id))
@@ -134,17 +138,17 @@ pub fn is_unchecked(replica: &Replica, lesson: SignalId, tenant: u128) -> bool {
 }
 
 /// Returns the note that lists these lessons for a scope.
-pub fn shortlist(scope: ScopeId, lessons: &[SignalId]) -> ExtensionFact {
+pub fn new_shortlist(scope: ScopeId, lessons: &[SignalId]) -> ExtensionFact {
     let ids = lessons.iter().flat_map(SignalId::as_bytes).copied().collect();
-    keyed(SHORTLIST, scope.0.to_be_bytes().to_vec(), ids)
+    new_keyed(SHORTLIST, scope.0.to_be_bytes().to_vec(), ids)
 }
 
 /// Returns each origin's shortlist for a scope, in the version being read.
 pub fn shortlists(replica: &Replica, scope: ScopeId) -> impl Iterator<Item = (FactOrigin, &ExtensionFact)> {
-    replica.extensions_by_id(shortlist(scope, &[]).id())
+    replica.extensions_by_id(new_shortlist(scope, &[]).id())
 }
 
 /// Decodes a list of IDs.
-pub fn ids(content: &[u8]) -> impl Iterator<Item = SignalId> {
+pub fn decode_ids(content: &[u8]) -> impl Iterator<Item = SignalId> {
     content.as_chunks().0.iter().copied().map(SignalId::from_bytes)
 }

@@ -46,7 +46,7 @@ fn check(text: &str, share: Visibility, successes: u32, tenants: &[u128], expect
     let said = signal(text, share);
     let key = CellKey {
         signal: said.id,
-        scope: ScopeId::of(&said.scope),
+        scope: ScopeId::from_path(&said.scope),
         bundle: BundleClass::default(),
     };
     let fact = writer.claim(&mut replica, said);

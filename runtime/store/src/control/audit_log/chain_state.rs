@@ -148,7 +148,7 @@ impl AuditChains {
     }
 
     /// Whether `walk` started at the current anchors, which means that no entry was removed since.
-    pub fn is_start_of(&self, walk: &ChainVerifier) -> bool {
+    pub fn has_same_anchors(&self, walk: &ChainVerifier) -> bool {
         let anchor = |name| self.chains.get(name).map(|chain| &chain.anchor);
         walk.anchors
             .iter()
@@ -160,10 +160,10 @@ impl AuditChains {
         let mut report = walk.report;
         for (name, chain) in &self.chains {
             if *walk.last_links.get(name).unwrap_or(&chain.anchor) != chain.head {
-                report.flaws.push(missing_end(name));
+                report.flaws.push(describe_missing_end(name));
             }
         }
-        report.flaws.extend(self.missing_chains());
+        report.flaws.extend(self.describe_missing_chains());
         let findings = self.root.findings.iter();
         report.flaws.extend(findings.map(|finding| finding.flaw.clone()));
         let chains = self.chains.iter();
@@ -174,7 +174,7 @@ impl AuditChains {
 
     /// Moves the anchors past the entries that `walk` visited, which are being removed. Records any violations among
     /// them as findings.
-    pub fn remove(&mut self, walk: ChainVerifier) {
+    pub fn advance_anchors(&mut self, walk: ChainVerifier) {
         for (name, anchor) in walk.last_links {
             if let Some(chain) = self.chains.get_mut(&name) {
                 chain.anchor = anchor;
@@ -192,11 +192,11 @@ impl AuditChains {
         findings.retain(|finding| finding.until.is_none_or(|until| until >= before));
         // Retention cannot expire a missing chain or chain end, which has no row. Turn it into a finding,
         // which does expire.
-        let mut errors = Vec::from_iter(self.missing_chains());
+        let mut errors = Vec::from_iter(self.describe_missing_chains());
         self.root.length = self.length();
         for (name, chain) in &mut self.chains {
             if chain.anchor != chain.head && !occupied.contains(name) {
-                errors.push(missing_end(name));
+                errors.push(describe_missing_end(name));
                 chain.anchor = chain.head;
                 self.changed.insert(name.clone());
             }
@@ -219,7 +219,7 @@ impl AuditChains {
     }
 
     /// Describes the difference between the root's count of entries and that of the chains, if there is one.
-    fn missing_chains(&self) -> Option<String> {
+    fn describe_missing_chains(&self) -> Option<String> {
         let written = self.root.length;
         let chained = self.length();
         (written != chained).then(|| {
@@ -250,7 +250,7 @@ fn seal(name: &str, state: &str) -> Digest {
 }
 
 /// Describes a chain whose stored entries do not end at its head.
-fn missing_end(name: &str) -> String {
+fn describe_missing_end(name: &str) -> String {
     format!(
         "the newest entries {} were removed or replaced",
         describe_owner(name)

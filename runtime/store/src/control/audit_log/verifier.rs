@@ -37,7 +37,7 @@ impl ChainVerifier {
                 describe_owner(name)
             )
         });
-        self.count(hash_mismatch(entry).or(broken));
+        self.count_entry(describe_hash_mismatch(entry).or(broken));
         // Continue from the stored link, so that one violation does not invalidate all later entries.
         self.last_links.insert(name.to_owned(), link.unwrap_or(previous));
     }
@@ -48,12 +48,12 @@ impl ChainVerifier {
     ) -> Result<AuditLogReport, E> {
         let mut walk = Self::default();
         for entry in entries {
-            walk.count(hash_mismatch(&entry?));
+            walk.count_entry(describe_hash_mismatch(&entry?));
         }
         Ok(walk.report)
     }
 
-    fn count(&mut self, error: Option<String>) {
+    fn count_entry(&mut self, error: Option<String>) {
         let AuditLogReport { entries, flaws, .. } = &mut self.report;
         *entries += 1;
         match flaws.len() {
@@ -65,7 +65,7 @@ impl ChainVerifier {
 }
 
 /// Describes an entry that does not match its own hash.
-fn hash_mismatch(entry: &StoredAuditEntry) -> Option<String> {
+fn describe_hash_mismatch(entry: &StoredAuditEntry) -> Option<String> {
     let number = entry.number;
     (!entry.is_intact()).then(|| format!("entry {number} is damaged: it does not match its hash"))
 }

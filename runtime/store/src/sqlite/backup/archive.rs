@@ -76,16 +76,16 @@ pub(super) struct BackupArchive {
 impl BackupArchive {
     /// Opens a file and verifies its checksum.
     pub(super) fn open(path: &Path) -> Result<Self, UserError> {
-        let unreadable = |error: io::Error| invalid(path, &format!("cannot be read: {error}"));
+        let unreadable = |error: io::Error| invalid_backup(path, &format!("cannot be read: {error}"));
         if !fs::metadata(path).map_err(unreadable)?.is_file() {
-            return Err(invalid(path, "is not a regular file"));
+            return Err(invalid_backup(path, "is not a regular file"));
         }
         let mut file = File::open(path).map_err(unreadable)?;
         let mut head = Vec::new();
         let mut start = (&file).take(MANIFEST_BYTES_MAX);
         start.read_to_end(&mut head).map_err(unreadable)?;
         if let Some(why) = why_not_a_backup(&head) {
-            return Err(invalid(path, why));
+            return Err(invalid_backup(path, why));
         }
         let json = head.get(BLOCK_BYTES..).unwrap_or_default();
         let json = json.split(|byte| *byte == 0).next().unwrap_or_default();
@@ -102,12 +102,12 @@ impl BackupArchive {
             return Err(StoreError::TooNew { detail }.into());
         }
         if let Some(why) = flaw {
-            return Err(invalid(path, why));
+            return Err(invalid_backup(path, why));
         }
         let manifest = serde_json::from_slice(json);
         Ok(Self {
             manifest: manifest
-                .map_err(|error| invalid(path, &format!("has an invalid manifest: {error}")))?,
+                .map_err(|error| invalid_backup(path, &format!("has an invalid manifest: {error}")))?,
             path: path.to_owned(),
             file,
         })
@@ -115,7 +115,7 @@ impl BackupArchive {
 
     /// Extracts the data into an empty directory.
     pub(super) fn unpack(&mut self, dir: &Path) -> Result<(), UserError> {
-        let broken = |error: io::Error| invalid(&self.path, &format!("is damaged: {error}"));
+        let broken = |error: io::Error| invalid_backup(&self.path, &format!("is damaged: {error}"));
         self.file.rewind().map_err(broken)?;
         let mut archive = tar::Archive::new(BufReader::new(&self.file));
         for entry in archive.entries().map_err(broken)?.skip(1) {
@@ -131,7 +131,7 @@ impl BackupArchive {
                 EntryType::Regular if is_expected => files::create(&path, &mut entry),
                 _ => {
                     let why = format!("has the unexpected entry `{}`", name.display());
-                    return Err(invalid(&self.path, &why));
+                    return Err(invalid_backup(&self.path, &why));
                 }
             };
             created.map_err(|error| file_error("write", &path, &error))?;
@@ -179,11 +179,11 @@ pub(super) fn write(mut file: &File, manifest: &BackupManifest, data: &Path) -> 
 /// Appends the checksum of everything in a file.
 pub(super) fn append_checksum(mut file: &File) -> io::Result<()> {
     file.rewind()?;
-    let trailer = trailer_of(file)?;
+    let trailer = compute_trailer(file)?;
     file.write_all(trailer.as_bytes())
 }
 
-fn trailer_of(content: impl Read) -> io::Result<String> {
+fn compute_trailer(content: impl Read) -> io::Result<String> {
     let hash = blake3::Hasher::new().update_reader(content)?.finalize();
     Ok(format!("{TRAILER}{hash}\n"))
 }
@@ -199,7 +199,7 @@ fn checksum_error(file: &mut File) -> io::Result<Option<&'static str>> {
         return Ok(Some("is truncated or has a damaged end: its checksum is missing"));
     }
     file.rewind()?;
-    let expected = trailer_of(file.take(content_bytes))?;
+    let expected = compute_trailer(file.take(content_bytes))?;
     Ok((expected.as_bytes() != trailer).then_some(CHECKSUM_MISMATCH))
 }
 
@@ -216,6 +216,6 @@ fn why_not_a_backup(head: &[u8]) -> Option<&'static str> {
 }
 
 /// Builds the error for a file that cannot be restored. `why` continues a sentence that starts with the file's name.
-pub(super) fn invalid(path: &Path, why: &str) -> UserError {
+pub(super) fn invalid_backup(path: &Path, why: &str) -> UserError {
     UserError::new(&codes::BACKUP_INVALID, format!("`{}` {why}", path.display()))
 }

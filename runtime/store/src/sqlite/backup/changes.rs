@@ -79,7 +79,7 @@ impl ComparedJournal {
             }
         }
         if schema::user_version(&conn).map_err(read_failure)? >= FORMAT_WITH_REMOVED_COSTS {
-            for (tenant, costs) in removed_costs::spent(&conn, since).map_err(read_failure)? {
+            for (tenant, costs) in removed_costs::spent_since(&conn, since).map_err(read_failure)? {
                 side.add_spending(tenant, costs.known);
             }
         }
@@ -136,7 +136,7 @@ pub fn compare_journals(
         let before = current.fold(job_id, since);
         let after = backup.fold(job_id, since);
         changes.writes.extend(lost_writes(&before, &after));
-        let rows = [before.job(), after.job()];
+        let rows = [before.job_row(), after.job_row()];
         let [before, after] = rows.each_ref().map(|row| row.as_ref().map(|row| row.status));
         changes
             .jobs
@@ -159,8 +159,9 @@ pub fn compare_journals(
 }
 
 fn lost_writes(before: &JobFold, after: &JobFold) -> Vec<LostWrite> {
-    let recorded: BTreeMap<ToolCallId, u32> = after.calls().map(|call| (call.call_id, call.sends)).collect();
-    let lost = before.calls().filter(|call| {
+    let recorded: BTreeMap<ToolCallId, u32> =
+        after.call_rows().map(|call| (call.call_id, call.sends)).collect();
+    let lost = before.call_rows().filter(|call| {
         let is_new = call.sends > recorded.get(&call.call_id).copied().unwrap_or_default();
         is_new && call.effect.writes() && call.state != CallState::Failed
     });

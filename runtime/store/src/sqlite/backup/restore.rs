@@ -15,7 +15,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::StoreError;
 
-use super::archive::{BackupArchive, BackupManifest, invalid};
+use super::archive::{BackupArchive, BackupManifest, invalid_backup};
 use super::files::{self, file_error, if_present};
 use super::layout::{self, REPLACED_PREFIX};
 use super::scratch::ScratchDir;
@@ -41,7 +41,9 @@ impl UnpackedBackup {
         let scratch = ScratchDir::new(parent).map_err(|error| file_error("write to", parent, &error))?;
         archive.unpack(&scratch.data_dir())?;
         check_integrity(&scratch.data_dir()).map_err(|error| match error {
-            StoreError::Corrupt { detail } => invalid(file, &format!("contains damaged data: {detail}")),
+            StoreError::Corrupt { detail } => {
+                invalid_backup(file, &format!("contains damaged data: {detail}"))
+            }
             error => error.into(),
         })?;
         let manifest = archive.manifest;
@@ -138,7 +140,7 @@ fn read_marker(dir: &Path) -> io::Result<Option<PathBuf>> {
     Ok(Some(dir.join(if is_valid { &name } else { REPLACED_PREFIX })))
 }
 
-fn partial(aside: &Path) -> PathBuf {
+fn partial_path(aside: &Path) -> PathBuf {
     let mut name = aside.as_os_str().to_owned();
     name.push(PARTIAL_SUFFIX);
     name.into()
@@ -159,7 +161,7 @@ pub(super) fn move_aside(dir: &Path, now: Timestamp) -> io::Result<Option<PathBu
     }
     let has_data = layout::has_data(dir);
     if has_data {
-        directory::private_dir_builder().create(partial(&aside))?;
+        directory::private_dir_builder().create(partial_path(&aside))?;
         sync(dir)?;
     }
     let mut marker = tempfile::NamedTempFile::new_in(dir)?;
@@ -170,8 +172,8 @@ pub(super) fn move_aside(dir: &Path, now: Timestamp) -> io::Result<Option<PathBu
     if !has_data {
         return Ok(None);
     }
-    let moved = move_entries(layout::replaced_entries(), dir, &partial(&aside));
-    if let Err(error) = moved.and_then(|()| fs::rename(partial(&aside), &aside)) {
+    let moved = move_entries(layout::replaced_entries(), dir, &partial_path(&aside));
+    if let Err(error) = moved.and_then(|()| fs::rename(partial_path(&aside), &aside)) {
         undo_partial(dir)?;
         return Err(error);
     }
@@ -181,7 +183,7 @@ pub(super) fn move_aside(dir: &Path, now: Timestamp) -> io::Result<Option<PathBu
 /// Moves data back if it was only partly moved aside.
 fn undo_partial(dir: &Path) -> io::Result<()> {
     let Some(partial) = read_marker(dir)?
-        .map(|aside| partial(&aside))
+        .map(|aside| partial_path(&aside))
         .filter(|path| path.is_dir())
     else {
         return Ok(());

@@ -81,7 +81,7 @@ fn large_blob_is_written_only_once() {
             .expect("a time"),
         before
     );
-    let unfinished = fs::read_dir(bed.blobs.root.join(UNFINISHED))
+    let unfinished = fs::read_dir(bed.blobs.root.join(UNFINISHED_DIR))
         .expect("it is read")
         .count();
     assert_eq!(unfinished, 0, "nothing half written stays");
@@ -90,7 +90,7 @@ fn large_blob_is_written_only_once() {
 #[test]
 fn sweep_removes_unfinished_files() {
     let bed = bed();
-    let folder = bed.blobs.root.join(UNFINISHED);
+    let folder = bed.blobs.root.join(UNFINISHED_DIR);
     fs::create_dir_all(&folder).expect("a folder");
     fs::write(folder.join("0"), "half").expect("a file");
     bed.blobs.remove_unfinished().expect("it is swept");

@@ -68,7 +68,7 @@ pub(super) fn set_up(conn: &Connection) -> rusqlite::Result<()> {
 }
 
 /// Runs a statement and, if it changed a row, appends `entry` in the same transaction.
-pub(super) fn with_entry(
+pub(super) fn execute_audited(
     conn: &Connection,
     entry: Option<&AuditEntry>,
     statement: impl FnOnce(&Connection) -> rusqlite::Result<usize>,
@@ -135,11 +135,15 @@ pub(super) fn list(
     let rows_max = i64::try_from(rows_max).unwrap_or(i64::MAX);
     let mut query = conn.prepare_cached(&sql)?;
     let rows = query.query_map(params![tenant, before, rows_max], parse_entry)?;
-    rows.map(|entry| Ok(entry?.into_listed())).collect()
+    rows.map(|entry| Ok(entry?.into_listing_entry())).collect()
 }
 
 /// Returns at most `rows_max` entries with numbers above `after`, the oldest first.
-pub(super) fn page(conn: &Connection, after: i64, rows_max: u32) -> rusqlite::Result<Vec<StoredAuditEntry>> {
+pub(super) fn list_after(
+    conn: &Connection,
+    after: i64,
+    rows_max: u32,
+) -> rusqlite::Result<Vec<StoredAuditEntry>> {
     let sql = format!("SELECT {COLUMNS}, link FROM audit WHERE number > ?1 ORDER BY number LIMIT ?2");
     let mut query = conn.prepare_cached(&sql)?;
     query.query_map(params![after, rows_max], parse_entry)?.collect()

@@ -49,7 +49,7 @@ async fn files_are_accessible_only_to_their_owner() {
     let db = open(&dir);
     assert_eq!(db.swap(ControlSpace::Keys, row("a", 0)).await, Ok(true));
     for text in ["first", "second"] {
-        let file = ControlDb::keep_admin_key(&dir, text).expect("it is written");
+        let file = ControlDb::save_admin_key(&dir, text).expect("it is written");
         assert_eq!(
             fs::read_to_string(file).expect("it is there"),
             format!("{text}\n")

@@ -200,7 +200,7 @@ pub(super) fn receipts_since(
     rows_max: usize,
 ) -> Result<Vec<ReceiptRow>, StoreError> {
     let order = "WHERE at >= ?1 ORDER BY at, receipt_id LIMIT ?2";
-    receipts(conn, order, from, rows_max)
+    query_receipts(conn, order, from, rows_max)
 }
 
 /// Returns the receipts that were issued at or after `from` and have no conclusion, newest first. Receipts of external
@@ -211,10 +211,10 @@ pub(super) fn open_receipts(
     rows_max: usize,
 ) -> Result<Vec<ReceiptRow>, StoreError> {
     let order = format!("WHERE at >= ?1 AND {IS_OPEN} ORDER BY at DESC, receipt_id DESC LIMIT ?2");
-    receipts(conn, &order, from, rows_max)
+    query_receipts(conn, &order, from, rows_max)
 }
 
-fn receipts(
+fn query_receipts(
     conn: &Connection,
     order: &str,
     from: Timestamp,

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use super::{knowledge_error, tables};
 use crate::sqlite::directory::{FileIdentity, KNOWLEDGE_FILE};
-use crate::sqlite::failure::{StoreHealth, stopped, write_failure};
+use crate::sqlite::failure::{StoreHealth, stopped_error, write_failure};
 use crate::sqlite::options::StoreOptions;
 use crate::sqlite::{creation, schema};
 
@@ -137,7 +137,7 @@ impl KnowledgeWriter {
         if self.file.is_replaced() {
             // Empty the log, or its pages would be applied to the other file.
             let _ = schema::checkpoint(&self.conn, "TRUNCATE");
-            return Err(stopped(format!(
+            return Err(stopped_error(format!(
                 "`{KNOWLEDGE_FILE}` was replaced by another file"
             )));
         }

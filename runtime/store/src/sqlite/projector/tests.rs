@@ -211,7 +211,7 @@ async fn scrub_during_a_retry_waits_for_row_removal() {
     assert_eq!(jobs, [failed]);
 
     inbox.announce([removed], 0, None);
-    assert!(inbox.scrub(Scrub::Full).await.is_err());
+    assert!(inbox.scrub(ScrubDepth::Full).await.is_err());
     inbox.end_round(&[], waiters);
     assert!(inbox.lock().due_scrubs.is_empty());
     assert_eq!(inbox.next_round().expect("a round").0, [removed]);
@@ -222,7 +222,7 @@ async fn scrub_during_a_retry_waits_for_row_removal() {
 async fn a_postponed_scrub_runs_before_the_store_closes() {
     let inbox = ProjectorQueue::new(Duration::ZERO);
     inbox.fail_round();
-    assert!(inbox.scrub(Scrub::Full).await.is_err());
+    assert!(inbox.scrub(ScrubDepth::Full).await.is_err());
     inbox.end_round(&[], Vec::new());
     inbox.close();
     inbox.next_round().expect("a round");

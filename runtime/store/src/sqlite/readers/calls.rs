@@ -9,7 +9,7 @@ use anthill_contracts::ports::store::StoreError;
 use rusqlite::Connection;
 
 use super::{FoldedJournal, ProjectionStatus, StoreReader};
-use crate::listing::{add_open, calls_max};
+use crate::listing::{add_open_calls, calls_max};
 use crate::sqlite::views::calls;
 
 impl StoreReader {
@@ -21,7 +21,7 @@ impl StoreReader {
     ) -> Result<Vec<CallRow>, StoreError> {
         filter.rows_max = calls_max(&filter);
         let folded = |folded: FoldedJournal| {
-            let passing = folded.fold.calls().filter(|row| matches_filter(&filter, row));
+            let passing = folded.fold.call_rows().filter(|row| matches_filter(&filter, row));
             passing.take(filter.rows_max).collect::<Vec<_>>()
         };
         if let Some(job_id) = filter.job_id {
@@ -60,8 +60,8 @@ impl StoreReader {
             let Some(FoldedJournal { fold, .. }) = self.fold_unless_damaged(job_id)? else {
                 continue;
             };
-            for row in fold.calls().filter(|row| row.state.needs_person()) {
-                add_open(open.entry(row.tenant).or_default(), row.state, 1, row.updated_at);
+            for row in fold.call_rows().filter(|row| row.state.needs_person()) {
+                add_open_calls(open.entry(row.tenant).or_default(), row.state, 1, row.updated_at);
             }
         }
         Ok(open)

@@ -17,10 +17,10 @@ fn full_database_accepts_totals_and_keeps_a_limit() {
     };
     // A limit is never below what the file has.
     let full = limit(1);
-    let costs = |hour| (Timestamp(hour * HOUR), TenantId::default(), Costs::default());
+    let costs = |hour| (Timestamp(hour * HOUR), TenantId::default(), ModelCosts::default());
     let costs: Vec<HourlyCosts> = (0..100).map(costs).collect();
     add_all(&conn, &costs).expect("they are written");
-    assert_eq!(spent(&conn, Timestamp(0)).expect("it is read").len(), 100);
+    assert_eq!(spent_since(&conn, Timestamp(0)).expect("it is read").len(), 100);
     let now = limit(0);
     assert!((full + 1..full + 50).contains(&now), "{now} pages, before {full}");
 }
@@ -37,12 +37,12 @@ fn totals_accumulate_hourly_and_last_for_their_month() {
             usd_micro: 5,
             ..Amount::ZERO
         };
-        let costs = Costs {
+        let costs = ModelCosts {
             known,
-            ..Costs::default()
+            ..ModelCosts::default()
         };
         add(&conn, &(removed.0, removed.1.clone(), costs)).expect("it is written");
-        let spent = spent(&conn, since).expect("it is read");
+        let spent = spent_since(&conn, since).expect("it is read");
         let sum = |tenant: &TenantId| {
             let its = spent.iter().filter(|(of, _)| of == tenant);
             its.map(|(_, costs)| costs.known.usd_micro).sum::<u64>()

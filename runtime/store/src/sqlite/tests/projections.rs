@@ -7,7 +7,7 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::calls::{CallFilter, CallRow};
 use anthill_contracts::ports::store::{
-    ArtifactRow, Close, Costs, JobFilter, JobRow, JournalStore, Memo, ReadModels, StepRow, TaskRow,
+    ArtifactRow, Close, JobFilter, JobRow, JournalStore, Memo, ModelCosts, ReadModels, StepRow, TaskRow,
 };
 
 use super::*;
@@ -22,7 +22,7 @@ type Rows = (
     Vec<Vec<StepRow>>,
     Vec<Vec<ArtifactRow>>,
     Option<Memo>,
-    BTreeMap<TenantId, Costs>,
+    BTreeMap<TenantId, ModelCosts>,
     Vec<CallRow>,
 );
 

@@ -8,8 +8,8 @@ use anthill_contracts::ports::calls::{CallFilter, CallRow, OpenCallCounts};
 use anthill_contracts::ports::clock::Timestamp;
 use rusqlite::{Connection, params};
 
-use super::{AFTER_ALL_JOB_IDS, parse, to_json, unreadable};
-use crate::listing::add_open;
+use super::{AFTER_ALL_JOB_IDS, conversion_error, parse_json_column, to_json};
+use crate::listing::add_open_calls;
 
 /// Inserts or replaces a row.
 pub(super) fn write(conn: &Connection, call: &CallRow) -> rusqlite::Result<()> {
@@ -57,7 +57,7 @@ pub(crate) fn list(
         && let Some(row) = rows.next()?
     {
         if is_current(JobId::from_bytes(row.get(0)?)) {
-            found.push(parse(row, 1)?);
+            found.push(parse_json_column(row, 1)?);
         }
     }
     Ok(found)
@@ -102,8 +102,8 @@ pub(crate) fn count_open(
         while let Some(row) = rows.next()? {
             if is_current(JobId::from_bytes(row.get(0)?)) {
                 let tenant = TenantId::try_from(row.get::<_, String>(1)?);
-                let tenant = tenant.map_err(|error| unreadable(1, Box::new(error)))?;
-                add_open(
+                let tenant = tenant.map_err(|error| conversion_error(1, Box::new(error)))?;
+                add_open_calls(
                     open.entry(tenant).or_default(),
                     state,
                     row.get(2)?,

@@ -177,7 +177,7 @@ impl<'a> WriteGroup<'a> {
         if *self.has_removed {
             let brought = append.blobs.iter().map(PreparedBlob::digest);
             for digest in brought.chain(append.reused_outputs.iter().copied()) {
-                sweep::unrelease(self.conn, digest)?;
+                sweep::remove_from_released(self.conn, digest)?;
             }
         }
         Ok(())
@@ -211,7 +211,7 @@ impl<'a> WriteGroup<'a> {
     }
 
     fn sweep(&mut self, batch: &SweepBatch) -> Result<WriteResult, StoreError> {
-        sweep::remove(self.conn, batch).map_err(|error| write_failure(&error))?;
+        sweep::delete_batch(self.conn, batch).map_err(|error| write_failure(&error))?;
         self.report.removal_bytes += batch.log_bytes();
         Ok(Ok(WriteAck::Done))
     }

@@ -23,7 +23,7 @@ fn three() -> u32 {
 }
 
 fn check(given: &Value, expected: Result<(&str, u32), &str>) {
-    let found = ArgumentSchema::of::<Sample>().parse::<Sample>(given);
+    let found = ArgumentSchema::for_type::<Sample>().parse::<Sample>(given);
     match expected {
         Ok((query, limit)) => assert_eq!(
             found,
@@ -59,13 +59,13 @@ fn error_names_the_invalid_argument() {
 
 #[test]
 fn a_huge_value_is_not_repeated() {
-    let told = ArgumentSchema::of::<Sample>().parse::<Sample>(&json!({"query": "x".repeat(100_000)}));
+    let told = ArgumentSchema::for_type::<Sample>().parse::<Sample>(&json!({"query": "x".repeat(100_000)}));
     assert!(told.expect_err("it is too long").len() < 400);
 }
 
 #[test]
 fn schema_is_strict_and_omits_metadata() {
-    let arguments = ArgumentSchema::of::<Sample>();
+    let arguments = ArgumentSchema::for_type::<Sample>();
     let schema = arguments.schema();
     assert_eq!(schema["type"], "object");
     assert_eq!(schema["additionalProperties"], false);
@@ -83,7 +83,7 @@ fn long_violation_message_is_truncated() {
 #[test]
 fn number_of_reported_violations_is_limited() {
     for wrong in [VIOLATIONS_MAX, VIOLATIONS_MAX + 1] {
-        let told = ArgumentSchema::of::<Vec<u32>>().parse::<Vec<u32>>(&json!(vec!["x"; wrong]));
+        let told = ArgumentSchema::for_type::<Vec<u32>>().parse::<Vec<u32>>(&json!(vec!["x"; wrong]));
         let told = told.expect_err("none of them is a number");
         assert_eq!(told.matches("is not of type").count(), VIOLATIONS_MAX, "{told}");
     }

@@ -31,7 +31,7 @@ use rustls_platform_verifier::BuilderVerifierExt as _;
 use serde_json::{Map, Value};
 
 use self::dns::{FilteringResolver, PrivateAddressError, SystemResolver, checked_proxy};
-use super::{RESULT_BYTES_MAX, ReadRetries, too_long, truncate_failure};
+use super::{RESULT_BYTES_MAX, ReadRetries, result_too_long, truncate_failure};
 
 mod dns;
 mod send;
@@ -74,7 +74,7 @@ impl<'a> ToolHttpRequest<'a> {
             let last = value.rsplit(' ').next().unwrap_or_default();
             [(name.as_str(), value.as_str()), (name.as_str(), last)]
         });
-        let mut headers = headers(&secrets)?;
+        let mut headers = build_header_map(&secrets)?;
         if let Some(span) = span.and_then(|span| HeaderValue::try_from(span.to_string()).ok()) {
             headers.insert(TRACEPARENT, span);
         }
@@ -88,7 +88,7 @@ impl<'a> ToolHttpRequest<'a> {
 
     pub(super) fn add_idempotency_key(&mut self, name: &str, key: &str) -> Result<(), ToolOutput> {
         self.headers
-            .extend(headers(&vec![(name.to_owned(), key.to_owned())])?);
+            .extend(build_header_map(&vec![(name.to_owned(), key.to_owned())])?);
         Ok(())
     }
 
@@ -157,7 +157,7 @@ impl ToolHttpClients {
         loop {
             let followed = self.get_with_redirects(&request).await;
             let (response, _) = followed.map_err(|output| request.redact_output(output))?;
-            match retry_later(&response) {
+            match parse_retry_later(&response) {
                 Some(RetryLater { wait }) if patience.wait_for_retry(wait).await => {}
                 _ => return request.read_text(response).await,
             }
@@ -248,7 +248,7 @@ pub(super) fn invalid_url(text: &str) -> ToolOutput {
 
 fn check_host(url: &Url, call: &HttpCall, rules: &NetworkRules) -> Result<(), ToolOutput> {
     rules
-        .refusal(url, &call.hosts)
+        .rejection_reason(url, &call.hosts)
         .map_or(Ok(()), |rejection| Err(ToolOutput::failure(rejection)))
 }
 
@@ -275,7 +275,7 @@ async fn load_secrets(page: &HttpCall, vault: &Arc<dyn Vault>) -> Result<SecretH
     })
 }
 
-fn headers(secrets: &SecretHeaders) -> Result<HeaderMap, ToolOutput> {
+fn build_header_map(secrets: &SecretHeaders) -> Result<HeaderMap, ToolOutput> {
     let header = |(name, value): &(String, String)| {
         let wrong =
             |expected: &str| ToolOutput::failure(format!("invalid header `{name}`: expected {expected}"));
@@ -310,13 +310,13 @@ async fn read_body(mut response: Response, bytes: &mut Vec<u8>) -> reqwest::Resu
 /// Reads and decodes a response body. Fails if the status is not a success or the body exceeds the size limit.
 async fn response_text(response: Response, redactor: &Redactor) -> Result<String, ToolOutput> {
     let status = response.status();
-    let encoding = encoding_of(response.headers());
+    let encoding = response_encoding(response.headers());
     let mut bytes = Vec::new();
     let read = read_body(response, &mut bytes).await;
     read.map_err(|error| transport_error(&error))?;
     if bytes.len() > RESULT_BYTES_MAX {
         return Err(if status.is_success() {
-            too_long()
+            result_too_long()
         } else {
             // The partial body may end with part of a secret, so omit all of it.
             status_error(status, &format!("more than {RESULT_BYTES_MAX} bytes"))
@@ -341,7 +341,7 @@ struct RetryLater {
 }
 
 /// Returns `Some` if a response indicates that nothing was done and that a later attempt may succeed.
-fn retry_later(response: &Response) -> Option<RetryLater> {
+fn parse_retry_later(response: &Response) -> Option<RetryLater> {
     let header = |name: &str| response.headers().get(name)?.to_str().ok();
     let now = SystemClock::new().now();
     let asked = retry_after::requested_delay(header, now);
@@ -378,7 +378,7 @@ fn status_error(status: StatusCode, said: &str) -> ToolOutput {
 }
 
 /// Returns the charset of the `Content-Type` header, defaulting to UTF-8.
-fn encoding_of(headers: &HeaderMap) -> Encoding {
+fn response_encoding(headers: &HeaderMap) -> Encoding {
     let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
     let kind = kind.unwrap_or_default().to_ascii_lowercase();
     let label = kind

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::ports::program::{
-    Exit, Process, ProcessEvent, Program, ProgramInput, Programs, Variables,
+    Process, ProcessEvent, Program, ProgramEnv, ProgramExit, ProgramInput, Programs,
 };
 use anthill_contracts::ports::tool::{ToolContext, ToolOutput, WriteOutcome};
 use anthill_contracts::trace::TRACEPARENT_VARIABLE;
 use serde_json::Value;
 
-use super::{RESULT_BYTES_MAX, too_long, truncate_failure, truncate_write_result};
+use super::{RESULT_BYTES_MAX, result_too_long, truncate_failure, truncate_write_result};
 
 /// The exit code with which a write reports that it changed nothing: `EX_DATAERR` of `sysexits.h`.
 const EXIT_NO_EFFECT: i32 = 65;
@@ -21,7 +21,7 @@ pub(super) async fn start(
     programs: &Arc<dyn Programs>,
     program: &Program,
     context: &ToolContext,
-    mut variables: Variables,
+    mut variables: ProgramEnv,
 ) -> Result<Box<dyn Process>, AgentFailure> {
     let programs = Arc::clone(programs);
     let files = Arc::clone(&context.own.files);
@@ -44,7 +44,7 @@ pub(super) async fn start(
 pub(super) async fn read(mut process: Box<dyn Process>, input: String) -> Result<String, ToolOutput> {
     let mut said = Vec::new();
     let ProcessEvent::Ended(exit) = collect(&mut *process, input, &mut said).await else {
-        return Err(too_long());
+        return Err(result_too_long());
     };
     let was_killed = exit.signal.is_some() && exit.excess.is_none();
     if exit.is_cut || was_killed {
@@ -103,7 +103,7 @@ async fn collect(process: &mut dyn Process, input: String, said: &mut Vec<u8>) -
 }
 
 /// Describes a failed run. Some programs print their error on standard output.
-fn describe_failure(exit: &Exit, said: &[u8]) -> String {
+fn describe_failure(exit: &ProgramExit, said: &[u8]) -> String {
     let said = String::from_utf8_lossy(said);
     let said = match said.trim() {
         said if exit.complaint.trim().is_empty() && !said.is_empty() => format!(": {said}"),

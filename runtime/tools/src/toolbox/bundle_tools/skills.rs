@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anthill_contracts::ports::program::{Program, Programs, Variables};
+use anthill_contracts::ports::program::{Program, ProgramEnv, Programs};
 use anthill_contracts::ports::tool::{ToolContext, ToolOutput};
 use serde_json::Value;
 
@@ -119,7 +119,7 @@ pub(super) async fn run(
         .chain(given);
     let mut program = shell.clone();
     program.argv.extend(words.map(str::to_owned));
-    let process = programs::start(host, &program, context, Variables::new()).await;
+    let process = programs::start(host, &program, context, ProgramEnv::new()).await;
     let input = args["input"].as_str().unwrap_or_default().to_owned();
     programs::read(process.map_err(ToolOutput::not_begun)?, input).await
 }

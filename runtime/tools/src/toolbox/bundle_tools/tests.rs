@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::program::{Exit, Process, ProcessEvent, Program, ProgramFiles, ProgramInput};
+use anthill_contracts::ports::program::{
+    Process, ProcessEvent, Program, ProgramExit, ProgramFiles, ProgramInput,
+};
 use anthill_contracts::ports::tool::{EffectClass, HttpCall, HttpMethod, Repeats};
 use anthill_contracts::secret::SecretRef;
 use futures::future::BoxFuture;
@@ -21,7 +23,7 @@ impl Programs for Scripts {
         &self,
         program: &Program,
         _: &ProgramFiles,
-        variables: &Variables,
+        variables: &ProgramEnv,
     ) -> Result<Box<dyn Process>, AgentFailure> {
         assert!(variables.is_empty(), "its result depends on its arguments alone");
         let mut words = program.argv.iter().cloned();
@@ -56,18 +58,18 @@ impl Process for Script {
             "hang" => return Box::pin(std::future::pending()),
             "say" if !has_begun => ProcessEvent::Line(argument.into_bytes()),
             "repeat" if !has_begun => ProcessEvent::Line(told.bytes.trim_ascii_end().to_vec()),
-            "fail" => ProcessEvent::Ended(Exit {
+            "fail" => ProcessEvent::Ended(ProgramExit {
                 code: Some(3),
                 complaint: argument,
-                ..Exit::default()
+                ..ProgramExit::default()
             }),
-            "die" => ProcessEvent::Ended(Exit {
+            "die" => ProcessEvent::Ended(ProgramExit {
                 signal: Some(9),
-                ..Exit::default()
+                ..ProgramExit::default()
             }),
-            _ => ProcessEvent::Ended(Exit {
+            _ => ProcessEvent::Ended(ProgramExit {
                 code: Some(0),
-                ..Exit::default()
+                ..ProgramExit::default()
             }),
         };
         Box::pin(std::future::ready(heard))

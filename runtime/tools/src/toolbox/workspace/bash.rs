@@ -8,7 +8,7 @@ use std::time::Duration;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::workspace::{BASH, VARIABLE};
 use anthill_contracts::ports::program::{
-    Process, ProcessEvent, Program, ProgramFiles, ProgramInput, Variables,
+    Process, ProcessEvent, Program, ProgramEnv, ProgramFiles, ProgramInput,
 };
 use anthill_contracts::ports::workspace::WorkspacePrograms;
 use anthill_text::name;
@@ -132,13 +132,13 @@ impl WorkspaceShell {
         let kept = self.environment.lock().await.take();
         let tree = Arc::clone(&files);
         let (mut process, mut site) =
-            blocking(move || shell.start_command(call.command, kept, &tree)).await?;
+            run_blocking(move || shell.start_command(call.command, kept, &tree)).await?;
         let mut output = CommandOutputBuffer::default();
         let ended =
             tokio::time::timeout(Duration::from_secs(seconds.into()), output.collect(&mut *process)).await;
         let ended = ended.unwrap_or_else(|_| Err(format!("killed after {seconds} s; see `timeout_seconds`")));
         drop(process);
-        let (mut site, text, changes) = blocking(move || {
+        let (mut site, text, changes) = run_blocking(move || {
             let text = site.with_relative_paths(output.text(), &files);
             let changes = site.changes();
             Ok((site, text, changes))
@@ -181,7 +181,7 @@ impl WorkspaceShell {
         program
             .argv
             .extend(["-c".to_owned(), script, "bash".to_owned(), command]);
-        let process = site.start(files, &program, &ProgramFiles::default(), &Variables::new());
+        let process = site.start(files, &program, &ProgramFiles::default(), &ProgramEnv::new());
         Ok((process.map_err(|failure| failure.detail)?, site))
     }
 
@@ -191,7 +191,7 @@ impl WorkspaceShell {
         tree: &FileTree,
         program: &Program,
         files: &ProgramFiles,
-        own: &Variables,
+        own: &ProgramEnv,
     ) -> Result<Box<dyn Process>, AgentFailure> {
         let mut site = self.check_out(tree)?;
         site.is_for_check = true;
@@ -274,7 +274,7 @@ fn summarize_changes(changes: &FileChanges) -> String {
     }
 }
 
-pub(super) async fn blocking<T: Send + 'static>(
+pub(super) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {
     tokio::task::spawn_blocking(work)

@@ -12,7 +12,7 @@ use crate::toolbox::output::CappedToolOutput;
 use anthill_documents::workspace::ignored::IgnoreRules;
 use anthill_documents::workspace::patch::patch;
 use anthill_documents::workspace::tree::{
-    DEPTH_MAX, FileChanges, FileTree, TreeEntry, TreeEntryKind, check_file, is_git,
+    DEPTH_MAX, FileChanges, FileTree, TreeEntry, TreeEntryKind, check_file, is_git_dir_name,
 };
 
 /// Maximum lengths in bytes of a whole path and of one path component.
@@ -231,7 +231,7 @@ fn resolve(files: &FileTree, given: &str) -> Result<Arc<str>, String> {
             "invalid `path`: expected a file's path relative to the project's root, without `..`".to_owned(),
         );
     }
-    if names.iter().any(|name| is_git(name)) {
+    if names.iter().any(|name| is_git_dir_name(name)) {
         return Err("invalid `path`: `.git` cannot be changed".to_owned());
     }
     let path = names.join("/");

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::program::{Process, Program, ProgramFiles, Variables};
+use anthill_contracts::ports::program::{Process, Program, ProgramEnv, ProgramFiles};
 use anthill_contracts::ports::workspace::{
     SandboxView, StartError, WITHOUT_VIEW, WorkDirectory, WorkspacePrograms,
 };
@@ -107,7 +107,7 @@ impl CommandEnvironment {
         tree: &FileTree,
         program: &Program,
         files: &ProgramFiles,
-        own: &Variables,
+        own: &ProgramEnv,
     ) -> Result<Box<dyn Process>, AgentFailure> {
         if !self.is_view_unavailable {
             let is_first = self.mask.is_none();
@@ -151,7 +151,7 @@ impl CommandEnvironment {
         Ok(())
     }
 
-    fn variables(&self, tree: &FileTree, program: &Program) -> Variables {
+    fn variables(&self, tree: &FileTree, program: &Program) -> ProgramEnv {
         let root = &self.view.path;
         let text = |path: &Path| path.to_string_lossy().into_owned();
         let mut variables = vec![

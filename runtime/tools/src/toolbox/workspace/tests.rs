@@ -24,7 +24,7 @@ impl WorkspacePrograms for Unconfined {
         _: &Path,
         _: &Program,
         _: &ProgramFiles,
-        _: &Variables,
+        _: &ProgramEnv,
     ) -> Result<Box<dyn Process>, AgentFailure> {
         Err(AgentFailure::defect("it was started"))
     }

@@ -114,7 +114,7 @@ impl<B: MutantConfig> Lead<B> {
 }
 
 /// Returns the reason and detail for pausing an otherwise idle job, if any call is waiting for a person.
-pub(crate) fn pause_for_calls(job: &JobState) -> Option<(ReasonCode, String)> {
+pub(crate) fn call_pause_reason(job: &JobState) -> Option<(ReasonCode, String)> {
     let blocks = |entry: &&LedgerEntry| {
         let is_open = job
             .tasks

@@ -6,7 +6,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ApprovalId, ToolCallId};
 use anthill_contracts::job::call::{
     ARGUMENTS_BYTES_MAX, ApprovalVerdict, CallState, EffectFinding, NOTE_CHARS_MAX, Resolution,
-    arguments_blob, excessive_nesting,
+    arguments_blob, nesting_error,
 };
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::state::{JobState, LedgerEntry};
@@ -60,10 +60,10 @@ impl CallAnswer {
                 self.check_approver(entry, *approval_id, verdict, barred, now)?;
                 let edit = match verdict {
                     ApprovalVerdict::Edit(arguments) if !arguments.is_object() => {
-                        return Err(invalid("the arguments must be an object"));
+                        return Err(invalid_request("the arguments must be an object"));
                     }
-                    ApprovalVerdict::Edit(arguments) => match excessive_nesting(arguments) {
-                        Some(problem) => return Err(invalid(&problem)),
+                    ApprovalVerdict::Edit(arguments) => match nesting_error(arguments) {
+                        Some(problem) => return Err(invalid_request(&problem)),
                         None => Some(check_size(arguments_blob(arguments))?),
                     },
                     ApprovalVerdict::Deny(because) => check_note(because).map(|()| None)?,
@@ -155,11 +155,11 @@ impl CallAnswer {
                 CallState::Done,
                 Some(result.as_deref().unwrap_or(DEFAULT_CONFIRMED_RESULT)),
             ),
-            (_, Some(_)) => return Err(invalid("only a call that took effect has a result")),
+            (_, Some(_)) => return Err(invalid_request("only a call that took effect has a result")),
             (EffectFinding::Retry, None) if entry.is_earlier => {
                 let message =
                     "its task has ended or restarted, so it cannot be sent again: resolve it as failed";
-                return Err(invalid(message));
+                return Err(invalid_request(message));
             }
             (EffectFinding::Retry, None) => (CallState::Allowed, None),
             (EffectFinding::Failed, None) => (CallState::Failed, None),
@@ -179,13 +179,13 @@ impl CallAnswer {
     }
 }
 
-fn invalid(message: &str) -> UserError {
+fn invalid_request(message: &str) -> UserError {
     UserError::new(&codes::REQUEST_INVALID, message)
 }
 
 fn check_note(note: &str) -> Result<(), UserError> {
     if note.chars().count() > NOTE_CHARS_MAX {
-        return Err(invalid(&format!(
+        return Err(invalid_request(&format!(
             "invalid reason: expected at most {NOTE_CHARS_MAX} characters"
         )));
     }
@@ -194,7 +194,7 @@ fn check_note(note: &str) -> Result<(), UserError> {
 
 fn check_size(blob: Blob) -> Result<Blob, UserError> {
     if blob.bytes().len() > ARGUMENTS_BYTES_MAX {
-        return Err(invalid(&format!(
+        return Err(invalid_request(&format!(
             "arguments and results are limited to {ARGUMENTS_BYTES_MAX} bytes"
         )));
     }

@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use anthill_actors::worker::NodeOutput;
 use anthill_contracts::id::TaskId;
-use anthill_contracts::job::bundle::role_of_tool;
+use anthill_contracts::job::bundle::tool_role_name;
 use anthill_contracts::job::call::{CallState, DeferredEnd};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::{NodeKind, OnFailure, PlanNode};
-use anthill_contracts::job::state::{LedgerEntry, UNDOING};
+use anthill_contracts::job::state::{LedgerEntry, UNDO_NODE};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::store::JobStatus;
 use anthill_contracts::ports::tool::Undo;
@@ -25,26 +25,26 @@ use crate::lead::machine::{Lead, MutantConfig};
 
 impl<B: MutantConfig> Lead<B> {
     /// Returns the undo definition for a write. A compensating call is never undone itself.
-    pub(crate) fn undo_of(&self, entry: &LedgerEntry) -> Option<&Undo> {
+    pub(crate) fn undo_definition(&self, entry: &LedgerEntry) -> Option<&Undo> {
         let tool = self.roles.own_tools().tools.get(&entry.tool)?;
         tool.undo.as_ref().filter(|_| entry.undoes.is_none())
     }
 
     /// Returns the write that a task undoes, if that task is the running compensation task.
-    pub(crate) fn undone_by(&self, task_id: TaskId) -> Option<&LedgerEntry> {
+    pub(crate) fn write_undone_by(&self, task_id: TaskId) -> Option<&LedgerEntry> {
         let (_, call_id) = self.effects.undoing.filter(|(undoing, _)| *undoing == task_id)?;
         self.journal.job.calls.get(call_id)
     }
 
     /// Returns the `tool` node that undoes a write, and the values from which it takes its arguments.
     pub(crate) fn undo_node(&self, task_id: TaskId) -> Option<(Arc<PlanNode>, BTreeMap<String, NodeOutput>)> {
-        let entry = self.undone_by(task_id)?;
-        let undo = self.undo_of(entry)?;
+        let entry = self.write_undone_by(task_id)?;
+        let undo = self.undo_definition(entry)?;
         let node = PlanNode {
-            role: Some(role_of_tool(&undo.tool)),
+            role: Some(tool_role_name(&undo.tool)),
             tool: Some(undo.tool.clone()),
             take: undo.take.clone(),
-            ..PlanNode::new(UNDOING, NodeKind::Tool)
+            ..PlanNode::new(UNDO_NODE, NodeKind::Tool)
         };
         let sources = [("args", Some(entry.arguments)), ("result", entry.result)].into_iter();
         let made = sources.filter_map(|(name, body)| {
@@ -74,7 +74,7 @@ impl<B: MutantConfig> Lead<B> {
                 .entries()
                 .iter()
                 .filter(may_be_in_effect)
-                .any(|entry| self.undo_of(entry).is_some())
+                .any(|entry| self.undo_definition(entry).is_some())
     }
 
     /// Queues the next undo, or ends the job if none is left.
@@ -114,10 +114,14 @@ impl<B: MutantConfig> Lead<B> {
             .calls
             .in_effect()
             .rev()
-            .filter(|entry| self.undo_of(entry).is_some());
+            .filter(|entry| self.undo_definition(entry).is_some());
         let undos = writes.map(|entry| {
             let task = |number: usize| {
-                TaskId::derive(job.job_id, &format!("{UNDOING} {} {number}", entry.call_id), None)
+                TaskId::derive(
+                    job.job_id,
+                    &format!("{UNDO_NODE} {} {number}", entry.call_id),
+                    None,
+                )
             };
             let is_earlier = |number: &usize| {
                 job.tasks

@@ -16,8 +16,8 @@ use anthill_contracts::job::blocker::Blocker;
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::bundle::RoleRunner;
 use anthill_contracts::job::call::{
-    ApprovalTerms, CallDecision, CallState, NOTE_CHARS_MAX, PolicyDecision, arguments_blob,
-    excessive_nesting, normalized_digest,
+    ApprovalTerms, CallDecision, CallState, NOTE_CHARS_MAX, PolicyDecision, arguments_blob, nesting_error,
+    normalized_digest,
 };
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::protocol::StepEffect;
@@ -33,7 +33,7 @@ use anthill_contracts::ports::tool::{BundleTool, EffectClass, ToolCall, ToolOutp
 use super::history::same_call_as;
 use crate::lead::machine::lifecycle::LeadState;
 use crate::lead::machine::messages::{LeadAction, LeadContext};
-use crate::lead::machine::plan::parts::root_of;
+use crate::lead::machine::plan::parts::root_task;
 use crate::lead::machine::{Lead, MutantConfig};
 
 /// Maximum length of a tool name in the effect ledger, in characters. A model can invent arbitrary names.
@@ -122,7 +122,7 @@ impl<B: MutantConfig> Lead<B> {
     fn may_write(&mut self, call: &PendingCall<'_>) -> bool {
         let from = call.from;
         let job = &self.journal.job;
-        let seq = self.next_seq(from);
+        let seq = self.next_step_seq(from);
         let has_diverged = self.has_diverged(from.task_id, call.intent);
         let drafted = job
             .spec
@@ -146,7 +146,7 @@ impl<B: MutantConfig> Lead<B> {
             let why = if job.table().is_some() {
                 format!(
                     "{rival} {}: this job continues when that one stops, and has no write in doubt left for `anthill effect resolve`",
-                    Blocker::RIVAL_TABLE
+                    Blocker::TABLE_CONFLICT
                 )
             } else {
                 format!(
@@ -182,13 +182,13 @@ impl<B: MutantConfig> Lead<B> {
         let has_placeholders =
             self.is_draft() && caller.is_some_and(|role| matches!(role.spec.run, RoleRunner::Tool(_)));
         let is_critic = call.effect().writes() && from.kind != AgentKind::Worker;
-        let rejection = intent.refusal.clone().or_else(|| excessive_nesting(args));
+        let rejection = intent.refusal.clone().or_else(|| nesting_error(args));
         let rejection =
             rejection.or_else(|| is_critic.then(|| "only workers may call tools that write".to_owned()));
         let has_schema = !has_placeholders && intent.declared_step.is_none();
         let rejection = rejection.or_else(|| self.roles.argument_error(name, args).filter(|_| has_schema));
         let writes = call.effect().writes();
-        let rejection = rejection.or_else(|| writes.then(|| self.inherited_doubt(from.task_id, intent))?);
+        let rejection = rejection.or_else(|| writes.then(|| self.doubt_error(from.task_id, intent))?);
         let rejection = rejection.or_else(|| (writes && has_schema).then(|| self.ambiguity_error(call))?);
         if let Some(rejection) = rejection {
             self.record_decision(
@@ -230,7 +230,7 @@ impl<B: MutantConfig> Lead<B> {
             &self.journal.job,
             task_id,
             call.intent,
-            || self.is_served(task_id),
+            || self.needs_exact_replay(task_id),
             |own| own.replays.is_some() && self.is_in_current_run(own),
             |write| self.is_superseded(task_id, write),
         )?;
@@ -339,7 +339,7 @@ impl<B: MutantConfig> Lead<B> {
             writes: job.calls.writes() - u64::from(is_counted),
             is_untrusted: self.has_read_untrusted(call.from),
             is_draft: spec.draft,
-            is_undo: self.undone_by(task_id).is_some(),
+            is_undo: self.write_undone_by(task_id).is_some(),
             is_routine: call.intent.declared_step.is_some(),
         });
         let asks = call
@@ -351,7 +351,7 @@ impl<B: MutantConfig> Lead<B> {
         }
         if ruling.decision != PolicyDecision::Deny
             && call.effect().writes()
-            && self.undone_by(task_id).is_none()
+            && self.write_undone_by(task_id).is_none()
             && let Some(doubt) = self
                 .journal
                 .inheritance
@@ -408,7 +408,7 @@ impl<B: MutantConfig> Lead<B> {
             .journal
             .inheritance
             .rows
-            .was_open_at(root_of(job, call.from.task_id), at);
+            .was_open_at(root_task(job, call.from.task_id), at);
         ((job.job_id < JobId::new(at.0, 0) || is_marked || is_restored_row) && !is_resend).then_some(at)
     }
 
@@ -454,9 +454,7 @@ impl<B: MutantConfig> Lead<B> {
         let arguments = match edit.unwrap_or(&intent.call.args) {
             // The call is denied anyway. Store its arguments as a string, so that they cannot break the listings that
             // include it.
-            arguments if excessive_nesting(arguments).is_some() => {
-                arguments_blob(&arguments.to_string().into())
-            }
+            arguments if nesting_error(arguments).is_some() => arguments_blob(&arguments.to_string().into()),
             arguments => arguments_blob(arguments),
         };
         let normalized = call
@@ -467,7 +465,7 @@ impl<B: MutantConfig> Lead<B> {
         let reason = (entry.is_none() && !reason.is_empty()).then(|| Blob::new(reason.into_bytes()));
         let call = Box::new(CallDecision {
             call_id: intent.call_id,
-            seq: self.next_seq(call.from),
+            seq: self.next_step_seq(call.from),
             tool: intent.call.tool.chars().take(NAME_CHARS_MAX).collect(),
             effect: call.effect(),
             arguments: arguments.digest(),
@@ -476,7 +474,7 @@ impl<B: MutantConfig> Lead<B> {
             rule: ruling.rule,
             message: ruling.message.chars().take(NOTE_CHARS_MAX).collect(),
             approval,
-            undoes: self.undone_by(task_id).map(|entry| entry.call_id),
+            undoes: self.write_undone_by(task_id).map(|entry| entry.call_id),
             normalized: normalized.filter(|digest| *digest != arguments.digest()),
             once: self.once_identity(call),
         });
@@ -488,7 +486,7 @@ impl<B: MutantConfig> Lead<B> {
             .emit_buffered(JobEvent::CallDecided { task_id, call });
     }
 
-    pub(crate) fn next_seq(&self, from: AgentKey) -> u32 {
+    pub(crate) fn next_step_seq(&self, from: AgentKey) -> u32 {
         let steps = self
             .journal
             .job
@@ -504,7 +502,7 @@ impl<B: MutantConfig> Lead<B> {
 }
 
 /// Returns the order for the agent that corresponds to a call's state in the effect ledger.
-pub(crate) fn order_for(entry: &LedgerEntry) -> CallOrder {
+pub(crate) fn order_for_entry(entry: &LedgerEntry) -> CallOrder {
     let detail = &entry.detail;
     let by = entry.settled_by.as_deref();
     let failure = |what: &str| match detail.as_str() {

@@ -10,7 +10,7 @@ use anthill_actors::step_loop::POST_ARTIFACT;
 use anthill_actors::worker::CompletedWrite;
 use anthill_bundle::roles::ReadyRole;
 use anthill_contracts::id::{TaskId, ToolCallId};
-use anthill_contracts::job::bundle::{RoleRunner, role_of_tool};
+use anthill_contracts::job::bundle::{RoleRunner, tool_role_name};
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::conversation::TurnStep;
 use anthill_contracts::job::plan::{NodeKind, Plan, PlanNode};
@@ -23,17 +23,19 @@ use anthill_contracts::ports::tool::EffectClass;
 
 use super::inheritance::argument_digests;
 use crate::conversation::FORWARDED_PREFIX;
-use crate::lead::machine::plan::parts::{calls_below, lineage, root_of};
-use crate::lead::machine::tasks::assignment::{author_of, receipt_state};
+use crate::lead::machine::plan::parts::{lineage, root_task, subtree_calls};
+use crate::lead::machine::tasks::assignment::{author_role, receipt_state};
 use crate::lead::machine::{Lead, MutantConfig};
 
 impl<B: MutantConfig> Lead<B> {
     /// Returns the role of a task's worker.
     pub(crate) fn role_of(&self, task_id: TaskId) -> Option<&Arc<ReadyRole>> {
-        match self.undone_by(task_id) {
-            Some(entry) => self.roles.get(&role_of_tool(&self.undo_of(entry)?.tool)),
-            None if self.is_applying(task_id) => self.roles.get(&role_of_tool(APPLY_TOOL)),
-            None => self.roles.get(author_of(&self.journal.job, task_id)?),
+        match self.write_undone_by(task_id) {
+            Some(entry) => self
+                .roles
+                .get(&tool_role_name(&self.undo_definition(entry)?.tool)),
+            None if self.is_applying(task_id) => self.roles.get(&tool_role_name(APPLY_TOOL)),
+            None => self.roles.get(author_role(&self.journal.job, task_id)?),
         }
     }
 
@@ -58,14 +60,14 @@ impl<B: MutantConfig> Lead<B> {
         let own = job.node_of(task_id).map(|(node, _)| node);
         let label = |task_id: TaskId| {
             job.tasks
-                .get(&root_of(job, task_id))?
+                .get(&root_task(job, task_id))?
                 .item
                 .as_ref()
                 .map(|item| &item.label)
         };
         // A cancelled subtask is dropped too, but nothing replaces it.
         let is_replaced = |task_id: TaskId| {
-            let root = job.node_of(root_of(job, task_id));
+            let root = job.node_of(root_task(job, task_id));
             root.is_some_and(|(index, _)| job.nodes[index].is_dropped())
         };
         let nodes = job.nodes.iter().enumerate().filter(move |(index, node)| {
@@ -87,7 +89,7 @@ impl<B: MutantConfig> Lead<B> {
 
     /// Returns an error message if a write can be neither sent nor replayed, because an identical write or the undo of
     /// one is in doubt. The identical write may come from a replaced task, the same subtask tree or another turn.
-    pub(crate) fn inherited_doubt(&self, task_id: TaskId, intent: &CallIntent) -> Option<String> {
+    pub(crate) fn doubt_error(&self, task_id: TaskId, intent: &CallIntent) -> Option<String> {
         let calls = &self.journal.job.calls;
         let of_turns = self.journal.inheritance.turns.in_doubt();
         if calls.counts().in_doubt == 0 && of_turns.is_empty() {
@@ -135,7 +137,7 @@ impl<B: MutantConfig> Lead<B> {
     }
 
     /// Returns the completed writes to show to a task's worker.
-    pub(crate) fn done_writes(&self, task_id: TaskId) -> Vec<CompletedWrite> {
+    pub(crate) fn completed_writes(&self, task_id: TaskId) -> Vec<CompletedWrite> {
         // A model retains its conversation across rounds.
         let start = if self.runs_model(task_id) {
             0
@@ -280,7 +282,7 @@ impl<B: MutantConfig> Lead<B> {
 /// Whether a task must not restart automatically, because it or a subtask made an irreversible write that no person has
 /// acknowledged.
 pub(crate) fn forbids_retry(job: &JobState, task_id: TaskId) -> bool {
-    calls_below(job, task_id).any(LedgerEntry::forbids_retry)
+    subtree_calls(job, task_id).any(LedgerEntry::forbids_retry)
         || relayed_writes(job, task_id).any(|effect| *effect == EffectClass::Irreversible)
 }
 
@@ -297,7 +299,7 @@ pub(crate) fn relayed_writes(job: &JobState, task_id: TaskId) -> impl Iterator<I
 
 /// Returns the calls of the other tasks in a task's subtask tree, which together do one agent's work.
 pub(crate) fn other_calls_in_tree(job: &JobState, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {
-    calls_below(job, root_of(job, task_id)).filter(move |entry| entry.task_id != task_id)
+    subtree_calls(job, root_task(job, task_id)).filter(move |entry| entry.task_id != task_id)
 }
 
 /// Returns a predicate that matches ledger entries with the same tool and arguments as `intent`, whether as requested

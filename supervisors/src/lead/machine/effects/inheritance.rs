@@ -10,7 +10,7 @@ use std::sync::Arc;
 use anthill_actors::dispatch::{CallIntent, CallOrder};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, TaskId, ToolCallId};
-use anthill_contracts::job::call::{CallState, arguments_blob, normalized_digest, once_digest};
+use anthill_contracts::job::call::{CallState, arguments_blob, deduplication_key, normalized_digest};
 use anthill_contracts::job::event::RenderedQuestion;
 use anthill_contracts::job::plan::PlanNode;
 use anthill_contracts::job::state::{JobState, LedgerEntry, QuestionState};
@@ -24,7 +24,7 @@ use serde_json::Value;
 use super::row_history::RowHistory;
 use super::turn_history::{TurnHistory, TurnWrites};
 use crate::lead::machine::learning::objections::Objections;
-use crate::lead::machine::plan::parts::{is_unsettled, root_of};
+use crate::lead::machine::plan::parts::{is_unsettled, root_task};
 
 /// The calls and human answers that a job inherits from related jobs. Empty if it has none. Task IDs are this job's.
 #[derive(Debug, Default)]
@@ -85,7 +85,7 @@ impl Inheritance {
             }));
             let objections = tasks
                 .get(task_id)
-                .and_then(|own| Objections::of(parent, *task_id, *own));
+                .and_then(|own| Objections::from_parent(parent, *task_id, *own));
             inheritance.objections.extend(objections);
             let Some(own) = tasks.get(task_id).filter(|_| !live.contains(task_id)) else {
                 continue;
@@ -119,7 +119,7 @@ impl Inheritance {
             }
         }
         if !is_draft {
-            inheritance.record_rival(parent);
+            inheritance.record_active_writer(parent);
             let mut steps = parent.tasks.values().flat_map(|task| &task.steps);
             inheritance.depends_on_order = steps.any(|step| matches!(&step.kind, StepKind::Tool { tool, .. } if ARTIFACT_CHANGES.contains(&tool.as_str())));
         }
@@ -131,7 +131,7 @@ impl Inheritance {
         for entry in fork.calls.in_effect() {
             self.add(fork.job_id, entry, tasks, None);
         }
-        self.record_rival(fork);
+        self.record_active_writer(fork);
     }
 
     /// Returns the tool name and argument digest of each call.
@@ -148,7 +148,7 @@ impl Inheritance {
         let entry = &mut self.calls[position].entry;
         entry.normalized.push(normalized_digest(arguments));
         if let Some(Repeats::Once(names)) = tool.map(|tool| &tool.repeats) {
-            entry.once = Some(once_digest(&entry.tool, names, arguments));
+            entry.once = Some(deduplication_key(&entry.tool, names, arguments));
         }
         for digest in entry.normalized.iter().copied().chain(entry.once) {
             let positions = self.by_digest.entry(digest).or_default();
@@ -158,7 +158,7 @@ impl Inheritance {
         }
     }
 
-    fn record_rival(&mut self, job: &JobState) {
+    fn record_active_writer(&mut self, job: &JobState) {
         let is_live = job.spec.as_ref().is_some_and(|spec| !spec.draft);
         if is_live && (!job.status.is_terminal() || job.calls.counts().in_doubt > 0) {
             self.rival = Some(job.job_id);
@@ -208,14 +208,14 @@ impl Inheritance {
         let used: BTreeSet<ToolCallId> = own.filter_map(|own| own.replays).collect();
         let equal = argument_digests(&intent.call.args)
             .into_iter()
-            .flat_map(|digest| self.with_digest(digest));
+            .flat_map(|digest| self.calls_with_digest(digest));
         let open = equal.filter(|call| {
             call.entry.tool == intent.call.tool
                 && !used.contains(&call.entry.call_id)
                 && !is_unsettled(&call.entry)
         });
         let open = open.filter(|call| {
-            self.rows.is_empty() || self.rows.is_latest(root_of(job, task_id), call.entry.call_id)
+            self.rows.is_empty() || self.rows.is_latest(root_task(job, task_id), call.entry.call_id)
         });
         // Skip a call that the parent replayed from its own ledger, because it is not a second write, unless
         // the task must receive the parent's exact outcomes.
@@ -236,7 +236,7 @@ impl Inheritance {
             return Some(doubt);
         }
         if !self.depends_on_order {
-            return self.rows.duplicate_warning(job, root_of(job, task_id), tool);
+            return self.rows.duplicate_warning(job, root_task(job, task_id), tool);
         }
         let used: BTreeSet<_> = job.calls.entries().iter().filter_map(|own| own.replays).collect();
         let is_open = |call: &InheritedCall| {
@@ -294,8 +294,8 @@ impl Inheritance {
     }
 
     /// Returns the calls with this `once` identity.
-    pub(crate) fn with_once(&self, once: Digest) -> impl Iterator<Item = &LedgerEntry> {
-        self.with_digest(once).map(|call| &call.entry)
+    pub(crate) fn calls_with_once(&self, once: Digest) -> impl Iterator<Item = &LedgerEntry> {
+        self.calls_with_digest(once).map(|call| &call.entry)
     }
 
     /// Returns the writes in effect that a call's task made after that call.
@@ -311,7 +311,7 @@ impl Inheritance {
         later.map(|call| &call.entry).filter(|entry| entry.is_in_effect())
     }
 
-    fn with_digest(&self, digest: Digest) -> impl Iterator<Item = &InheritedCall> {
+    fn calls_with_digest(&self, digest: Digest) -> impl Iterator<Item = &InheritedCall> {
         let positions = self.by_digest.get(&digest).into_iter().flatten();
         positions.map(|position| &self.calls[*position])
     }

@@ -11,7 +11,7 @@ use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::state::{JobState, LedgerEntry};
 use anthill_contracts::ports::clock::Timestamp;
 
-use crate::lead::machine::plan::parts::{calls_below, root_of};
+use crate::lead::machine::plan::parts::{root_task, subtree_calls};
 
 /// The write history of each row, keyed by the row's task in this job.
 #[derive(Debug, Default)]
@@ -57,7 +57,7 @@ impl RowHistory {
             own.get(
                 other
                     .tasks
-                    .get(&root_of(other, task_id))?
+                    .get(&root_task(other, task_id))?
                     .item
                     .as_ref()?
                     .label
@@ -123,26 +123,26 @@ impl RowHistory {
         })
     }
 
-    fn writes_of(&self, row: TaskId) -> impl Iterator<Item = &RowWrite> {
+    fn row_writes(&self, row: TaskId) -> impl Iterator<Item = &RowWrite> {
         self.writes.get(&row).into_iter().flatten()
     }
 
     /// Whether the last job that wrote for a row made or replayed this write, and the write was not undone.
     pub(crate) fn is_latest(&self, row: TaskId, original: ToolCallId) -> bool {
         let last = self
-            .writes_of(row)
+            .row_writes(row)
             .map(|write| (write.sent_at, write.job_id))
             .max()
             .map(|(_, job_id)| job_id);
         !self.undone.contains(&original)
             && self
-                .writes_of(row)
+                .row_writes(row)
                 .any(|write| write.original == original && Some(write.job_id) == last)
     }
 
     /// Whether a job's result for a row is still valid, because none of its writes was superseded or undone.
     pub(crate) fn is_current(&self, row: TaskId, job_id: JobId) -> bool {
-        self.writes_of(row)
+        self.row_writes(row)
             .all(|write| write.job_id != job_id || self.is_latest(row, write.original))
     }
 
@@ -151,10 +151,10 @@ impl RowHistory {
         let is_open = |write: &RowWrite| {
             write.tool == tool
                 && !self.undone.contains(&write.original)
-                && calls_below(job, row).all(|own| own.replays != Some(write.original))
+                && subtree_calls(job, row).all(|own| own.replays != Some(write.original))
         };
         let is_gone = |source: &JobId| *source != job.job_id && !self.jobs.contains(source);
-        if self.writes_of(row).any(is_open) {
+        if self.row_writes(row).any(is_open) {
             Some("an earlier job has called this tool for the same row")
         } else if self
             .reused_from

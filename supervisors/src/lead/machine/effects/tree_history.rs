@@ -11,7 +11,7 @@ use anthill_contracts::ports::tool::Repeats;
 
 use super::dispatch::PendingCall;
 use super::history::{has_outcome, other_calls_in_tree};
-use crate::lead::machine::plan::parts::{calls_below, is_unsettled, lineage, root_of};
+use crate::lead::machine::plan::parts::{is_unsettled, lineage, root_task, subtree_calls};
 use crate::lead::machine::teams::relays::relay_callers;
 use crate::lead::machine::{Lead, MutantConfig};
 
@@ -38,7 +38,7 @@ impl StepRelation {
 
 impl<B: MutantConfig> Lead<B> {
     /// Classifies the step `seq` of `author` relative to a task, based on their closest common ancestor.
-    fn relation(&self, task_id: TaskId, author: TaskId, seq: u32) -> StepRelation {
+    fn step_relation(&self, task_id: TaskId, author: TaskId, seq: u32) -> StepRelation {
         let job = &*self.journal.job;
         let Some(common) =
             lineage(job, task_id).find(|own| lineage(job, author).any(|theirs| theirs == *own))
@@ -100,8 +100,8 @@ impl<B: MutantConfig> Lead<B> {
         })
     }
 
-    fn relation_of(&self, task_id: TaskId, entry: &LedgerEntry) -> StepRelation {
-        match self.relation(task_id, entry.task_id, entry.seq) {
+    fn write_relation(&self, task_id: TaskId, entry: &LedgerEntry) -> StepRelation {
+        match self.step_relation(task_id, entry.task_id, entry.seq) {
             // The write's task restarted after the write, before its step was recorded.
             StepRelation::Preceding
                 if entry.is_earlier
@@ -116,10 +116,10 @@ impl<B: MutantConfig> Lead<B> {
     /// Returns the writes that the current work of a task's tree made or replayed, oldest first.
     fn current_writes(&self, task_id: TaskId) -> Vec<(&LedgerEntry, StepRelation)> {
         let job = &*self.journal.job;
-        let writes = calls_below(job, root_of(job, task_id))
+        let writes = subtree_calls(job, root_task(job, task_id))
             .filter(|entry| has_outcome(entry) || entry.state == CallState::Replayed);
         let mut writes: Vec<_> = writes
-            .map(|entry| (entry, self.relation_of(task_id, entry)))
+            .map(|entry| (entry, self.write_relation(task_id, entry)))
             .filter(|(_, relation)| relation.is_current())
             .collect();
         writes.sort_by_key(|(entry, _)| job.calls.position(entry.call_id));
@@ -150,7 +150,7 @@ impl<B: MutantConfig> Lead<B> {
                 && job.calls.position(entry.call_id) > job.calls.position(current[last].0.call_id)
         };
         other_calls_in_tree(job, task_id)
-            .any(|entry| is_later(entry) && !self.relation_of(task_id, entry).is_current())
+            .any(|entry| is_later(entry) && !self.write_relation(task_id, entry).is_current())
             || self
                 .roles
                 .own_tools()
@@ -171,7 +171,7 @@ impl<B: MutantConfig> Lead<B> {
                     && entry.once.is_none()
                     && (entry.is_in_effect() || is_unsettled(entry))
                     && matches!(
-                        self.relation_of(task_id, entry),
+                        self.write_relation(task_id, entry),
                         StepRelation::Abandoned | StepRelation::FailedSubtask
                     )
             })
@@ -205,7 +205,7 @@ impl<B: MutantConfig> Lead<B> {
         let others =
             (job.calls.writes() > 0 && !self.roles.is_v1()).then(|| other_calls_in_tree(job, task_id));
         others.into_iter().flatten().filter(move |entry| {
-            has_outcome(entry) && self.relation_of(task_id, entry) == StepRelation::Abandoned
+            has_outcome(entry) && self.write_relation(task_id, entry) == StepRelation::Abandoned
         })
     }
 
@@ -221,14 +221,14 @@ impl<B: MutantConfig> Lead<B> {
                 return None;
             };
             let is_write = self.roles.own_tools().tools.get(tool)?.effect.writes();
-            (is_write && self.relation(task_id, writer, step.seq) == StepRelation::Abandoned).then(|| {
-                CompletedWrite {
+            (is_write && self.step_relation(task_id, writer, step.seq) == StepRelation::Abandoned).then(
+                || CompletedWrite {
                     tool: tool.clone(),
                     arguments: step.request,
                     result: Some(step.answer),
                     is_step: true,
-                }
-            })
+                },
+            )
         })
     }
 }

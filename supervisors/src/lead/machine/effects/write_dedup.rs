@@ -7,7 +7,7 @@
 use anthill_actors::dispatch::{CallIntent, CallOrder};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{TaskId, ToolCallId};
-use anthill_contracts::job::call::{CallState, PolicyDecision, once_digest};
+use anthill_contracts::job::call::{CallState, PolicyDecision, deduplication_key};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::state::LedgerEntry;
 use anthill_contracts::job::step::StepKind;
@@ -16,11 +16,11 @@ use anthill_contracts::ports::policy::PolicyRuling;
 use anthill_contracts::ports::tool::{Repeats, ToolRun};
 use serde_json::Value;
 
-use super::dispatch::{PendingCall, order_for};
+use super::dispatch::{PendingCall, order_for_entry};
 use super::history::{has_outcome, other_calls_in_tree, same_call_as};
 use super::inheritance::InheritedCall;
 use crate::lead::machine::messages::LeadContext;
-use crate::lead::machine::plan::parts::{calls_below, is_unsettled, lineage, root_of};
+use crate::lead::machine::plan::parts::{is_unsettled, lineage, root_task, subtree_calls};
 use crate::lead::machine::tasks::phases::TaskPhase;
 use crate::lead::machine::teams::relays::relay_callers;
 use crate::lead::machine::{Lead, MutantConfig};
@@ -41,9 +41,9 @@ impl<B: MutantConfig> Lead<B> {
         {
             // Only later writes by this task or its own subtasks justify repeating the write. Those of
             // concurrent subtasks do not.
-            let root = root_of(job, task_id);
+            let root = root_task(job, task_id);
             let is_own = |write: &&LedgerEntry| {
-                root_of(job, write.task_id) != root
+                root_task(job, write.task_id) != root
                     || lineage(job, write.task_id).any(|above| above == task_id)
                     || relay_callers(job, task_id).next().is_some_and(|(own, _)| {
                         relay_callers(job, write.task_id).any(|(above, _)| above == own)
@@ -94,7 +94,7 @@ impl<B: MutantConfig> Lead<B> {
         let arguments = entry
             .and_then(|entry| entry.edit.as_deref())
             .unwrap_or(&call.intent.call.args);
-        Some(once_digest(&call.intent.call.tool, names, arguments))
+        Some(deduplication_key(&call.intent.call.tool, names, arguments))
     }
 
     /// Handles a call if another call with the same identity has or may have taken effect, by making its agent wait,
@@ -110,7 +110,7 @@ impl<B: MutantConfig> Lead<B> {
             Some(once) => {
                 let mut others = calls
                     .with_once(once)
-                    .chain(self.journal.inheritance.with_once(once));
+                    .chain(self.journal.inheritance.calls_with_once(once));
                 others.find(|other| has_outcome(other) || is_unsettled(other))
             }
             None => self.concurrent_duplicate(call),
@@ -175,7 +175,7 @@ impl<B: MutantConfig> Lead<B> {
         self.journal.emit(JobEvent::EffectReplayed {
             task_id: from.task_id,
             call_id: intent.call_id,
-            seq: self.next_seq(from),
+            seq: self.next_step_seq(from),
             of,
         });
         if let Some((CallState::Denied | CallState::Expired | CallState::Failed, detail)) = inherited {
@@ -188,13 +188,13 @@ impl<B: MutantConfig> Lead<B> {
     pub(crate) fn recorded_order(&self, entry: &LedgerEntry) -> CallOrder {
         let task_id = entry.task_id;
         let Some(of) = entry.replays else {
-            return order_for(entry);
+            return order_for_entry(entry);
         };
         let inheritance = &self.journal.inheritance;
         let inherited = inheritance.get(of);
         // The forked job's recorded responses apply only if the agent reads exactly the same outcome as its
         // counterpart did.
-        let is_served = self.is_served(task_id);
+        let is_served = self.needs_exact_replay(task_id);
         if let Some(order) = inherited
             .filter(|call| is_served || !call.entry.is_in_effect())
             .and_then(InheritedCall::order)
@@ -204,7 +204,7 @@ impl<B: MutantConfig> Lead<B> {
         let original = self.journal.job.calls.get(of);
         let is_of_run =
             original.is_some_and(|original| original.task_id == task_id && self.is_in_current_run(original));
-        match order_for(inherited.map_or(entry, |call| &call.entry)) {
+        match order_for_entry(inherited.map_or(entry, |call| &call.entry)) {
             CallOrder::Return { mut output, stored } if output.ok && !is_of_run => {
                 let note = "An earlier attempt or another task has already made the same call, so it was not sent again. This is the result recorded then.";
                 output.note = Some(note.to_owned());
@@ -258,9 +258,9 @@ impl<B: MutantConfig> Lead<B> {
     }
 
     /// Whether a task must receive exactly the outcomes that its counterpart in the forked job received.
-    pub(crate) fn is_served(&self, task_id: TaskId) -> bool {
+    pub(crate) fn needs_exact_replay(&self, task_id: TaskId) -> bool {
         !self.runs_model(task_id)
-            || self.follows_parent(task_id)
+            || self.was_response_cached(task_id)
             || self
                 .journal
                 .job
@@ -270,7 +270,7 @@ impl<B: MutantConfig> Lead<B> {
     }
 
     /// Whether the latest response of a task's model was served from a recording or cache.
-    fn follows_parent(&self, task_id: TaskId) -> bool {
+    fn was_response_cached(&self, task_id: TaskId) -> bool {
         let steps = self
             .journal
             .job
@@ -302,7 +302,7 @@ impl<B: MutantConfig> Lead<B> {
         let job = &*self.journal.job;
         let position = |entry: &&LedgerEntry| job.calls.position(entry.call_id);
         let after = call_id.and_then(|call_id| job.calls.position(call_id));
-        let tree = calls_below(job, root_of(job, task_id)).chain(self.replaced_calls(task_id));
+        let tree = subtree_calls(job, root_task(job, task_id)).chain(self.replaced_calls(task_id));
         let mut later: Vec<_> = tree
             .filter(|entry| has_outcome(entry) && position(entry) > after)
             .collect();

@@ -20,7 +20,7 @@ use anthill_contracts::job::state::LedgerEntry;
 use anthill_contracts::ports::tool::{BundleTool, EffectClass, WriteOutcome, WriteStep};
 use serde_json::Value;
 
-use super::dispatch::{AfterStop, PendingCall, order_for};
+use super::dispatch::{AfterStop, PendingCall, order_for_entry};
 use crate::lead::machine::journal::buffer::DeferredAction;
 use crate::lead::machine::messages::{LeadAction, LeadContext};
 use crate::lead::machine::{Lead, MutantConfig};
@@ -366,7 +366,8 @@ impl<B: MutantConfig> Lead<B> {
             by: None,
         });
         self.journal.outbox.blobs.push(blob);
-        if let Some(CallOrder::Return { mut output, .. }) = self.journal.job.calls.get(call_id).map(order_for)
+        if let Some(CallOrder::Return { mut output, .. }) =
+            self.journal.job.calls.get(call_id).map(order_for_entry)
         {
             output.text = result;
             self.send_order(from, CallOrder::from_output(*output));
@@ -434,7 +435,7 @@ impl<B: MutantConfig> Lead<B> {
             .job
             .calls
             .get(call_id)
-            .map_or(CallOrder::Stop, order_for);
+            .map_or(CallOrder::Stop, order_for_entry);
         self.send_order(from, order);
     }
 

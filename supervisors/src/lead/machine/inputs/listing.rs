@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::AgentFailure;
-use anthill_contracts::job::artifact::body_of;
+use anthill_contracts::job::artifact::encode_body;
 use anthill_contracts::job::document::{DocumentSlice, SkipReason};
 use anthill_contracts::job::plan::{ITEMS_MAX, MapItem};
 use anthill_contracts::job::task::ReasonCode;
@@ -32,7 +32,7 @@ impl InputListing {
         let mut items: Vec<Arc<MapItem>> = listing
             .documents
             .iter()
-            .flat_map(items_of)
+            .flat_map(document_items)
             .map(Arc::new)
             .collect();
         let unreadable = listing
@@ -58,7 +58,7 @@ impl InputListing {
         Ok(Self {
             items,
             documents,
-            body: Blob::new(body_of(listing)),
+            body: Blob::new(encode_body(listing)),
             texts: listing
                 .documents
                 .iter()
@@ -83,7 +83,7 @@ fn unreadable_item(path: &str) -> MapItem {
 }
 
 /// Returns one item per chunk of a document.
-fn items_of(document: &Document) -> Vec<MapItem> {
+fn document_items(document: &Document) -> Vec<MapItem> {
     let starts = std::iter::once(0).chain(document.cuts.iter().copied());
     let ends = document
         .cuts

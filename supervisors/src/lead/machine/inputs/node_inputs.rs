@@ -162,14 +162,17 @@ impl NodeInputQuery {
         };
         let mut whole = output.value(bodies);
         match whole.pointer_mut(&place.pointer).map(Value::take) {
-            Some(Value::Array(elements)) => items_of(elements, place),
-            Some(other) => NodeInputs::NoList(format!("{place}: expected a list, found {}", kind_of(&other))),
+            Some(Value::Array(elements)) => list_items(elements, place),
+            Some(other) => NodeInputs::NoList(format!(
+                "{place}: expected a list, found {}",
+                json_type_name(&other)
+            )),
             None => NodeInputs::NoList(format!("{place}: no such value")),
         }
     }
 }
 
-fn items_of(elements: Vec<Value>, place: &ListLocation) -> NodeInputs {
+fn list_items(elements: Vec<Value>, place: &ListLocation) -> NodeInputs {
     let count = elements.len();
     if count > ITEMS_MAX {
         return NodeInputs::NoList(format!(
@@ -214,7 +217,7 @@ fn describe_value(found: Option<&Value>) -> String {
     }
 }
 
-const fn kind_of(value: &Value) -> &'static str {
+const fn json_type_name(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
         Value::Bool(_) => "a boolean",

@@ -17,7 +17,7 @@ use super::batches::failures_max;
 use crate::lead::budgeted_job::is_outage;
 use crate::lead::machine::lifecycle::{LeadState, PauseReason};
 use crate::lead::machine::messages::LeadContext;
-use crate::lead::machine::plan::parts::{calls_below, root_of};
+use crate::lead::machine::plan::parts::{root_task, subtree_calls};
 use crate::lead::machine::tasks::phases::TaskPhase;
 use crate::lead::machine::{Lead, MutantConfig};
 
@@ -42,7 +42,7 @@ impl<B: MutantConfig> Lead<B> {
                 || model.is_some()
                     && task.has_begun()
                     && !task.status.is_terminal()
-                    && calls_below(job, *task_id).all(|call| !call.effect.writes())
+                    && subtree_calls(job, *task_id).all(|call| !call.effect.writes())
         };
         for task_id in job
             .nodes
@@ -131,13 +131,13 @@ impl<B: MutantConfig> Lead<B> {
         let suspects: BTreeSet<_> = self
             .unanswered_rows
             .keys()
-            .map(|task_id| root_of(job, *task_id))
+            .map(|task_id| root_task(job, *task_id))
             .collect();
         let has_other_work = open.any(|row| !suspects.contains(row));
         // With no other work left, fail the row if a later row succeeded, or if it has failed more often than
         // a short outage explains. A child job always fails it, because its batch must not block later
         // batches.
-        let root = root_of(job, task_id);
+        let root = root_task(job, task_id);
         let mut later = rows.tasks.iter().skip_while(|row| **row != root);
         let is_overtaken = later
             .any(|row| job.tasks[row].status == TaskStatus::Succeeded && job.tasks[row].reused.is_none());

@@ -23,7 +23,7 @@ use anthill_scheduling::ledger::{BudgetExceeded, ReserveOutcome};
 use crate::lead::budgeted_job::BudgetedJob;
 use crate::lead::machine::effects::inheritance::Inheritance;
 use crate::lead::machine::mutants::LeadMutants;
-use crate::lead::machine::tasks::assignment::receipt_id_of;
+use crate::lead::machine::tasks::assignment::agent_receipt_id;
 use crate::lead::machine::{LeadAction, LeadContext};
 
 /// The job's current state, with the events and actions that are waiting for the next frame, and the state of its run
@@ -166,7 +166,10 @@ impl JournalBuffer {
 
     /// Whether this lead has already requested a recall for an agent.
     pub(crate) fn has_requested_recall(&self, key: AgentKey) -> bool {
-        !self.receipt_phases.is_empty() && self.receipt_phases.contains_key(&receipt_id_of(&self.job, key))
+        !self.receipt_phases.is_empty()
+            && self
+                .receipt_phases
+                .contains_key(&agent_receipt_id(&self.job, key))
     }
 
     /// Defers an action until all events emitted so far are durable.
@@ -300,7 +303,7 @@ impl JournalBuffer {
     pub(crate) fn charge_lost_calls(&mut self, of: Option<TaskId>) {
         let ledger = &self.job.ledger;
         let lost: Vec<_> = ledger
-            .outstanding()
+            .open_reservations()
             .filter(|(task_id, step_id, _)| of.is_none_or(|of| of == *task_id) && ledger.is_sent(*step_id))
             .collect();
         for (task_id, step_id, amount) in lost {
@@ -315,7 +318,7 @@ impl JournalBuffer {
     /// Releases the reservations that earlier leads left for a plan node's tasks, including tasks that the
     /// node no longer has.
     pub(crate) fn release_node(&mut self, index: usize) {
-        let held = self.job.ledger.outstanding().map(|(task_id, ..)| task_id);
+        let held = self.job.ledger.open_reservations().map(|(task_id, ..)| task_id);
         let own = held.filter(|task_id| self.job.node_of(*task_id).is_some_and(|(node, _)| node == index));
         let own: Vec<TaskId> = own.collect();
         for task_id in own {
@@ -325,7 +328,7 @@ impl JournalBuffer {
 
     /// Releases every reservation in the job.
     pub(crate) fn release_all_tasks(&mut self) {
-        for (task_id, step_id, _) in self.job.ledger.outstanding().collect::<Vec<_>>() {
+        for (task_id, step_id, _) in self.job.ledger.open_reservations().collect::<Vec<_>>() {
             self.emit(JobEvent::BudgetReleased { task_id, step_id });
         }
     }
@@ -335,7 +338,7 @@ impl JournalBuffer {
         let outstanding: Vec<StepId> = self
             .job
             .ledger
-            .outstanding()
+            .open_reservations()
             .filter(|(owner, _, _)| *owner == task_id)
             .map(|(_, step_id, _)| step_id)
             .collect();

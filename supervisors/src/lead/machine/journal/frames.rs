@@ -76,7 +76,7 @@ impl<B: MutantConfig> Lead<B> {
                 }
             }
             DeferredAction::Start(key) => {
-                if let Some(plan) = self.agent_plan(key) {
+                if let Some(plan) = self.build_assignment(key) {
                     // If the job has started closing in the meantime, this agent missed the notification.
                     self.stop_if_waiting(key);
                     return Some(LeadAction::StartAgent(Box::new(plan)));

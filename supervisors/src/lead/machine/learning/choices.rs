@@ -8,12 +8,12 @@ use anthill_contracts::job::state::JobState;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::knowledge::recall::RunTokenUsage;
 
-use crate::lead::machine::plan::parts::{nodes_where, producer_of, tasks_of, with_subtasks};
+use crate::lead::machine::plan::parts::{node_tasks, nodes_where, producer_task, with_subtasks};
 
 const SCORE_FULL: u32 = 1000;
 
 /// Returns the choice that a receipt belongs to.
-pub(crate) fn choice_of(job: &JobState, receipt_id: ReceiptId) -> Option<&SubmissionChoice> {
+pub(crate) fn choice_for_receipt(job: &JobState, receipt_id: ReceiptId) -> Option<&SubmissionChoice> {
     let mut choices = job.choices.iter().enumerate();
     choices.find_map(|(position, choice)| {
         (SubmissionChoice::receipt_id(job.job_id, position) == receipt_id).then_some(choice)
@@ -47,12 +47,12 @@ pub(crate) fn score(job: &JobState, choice: &SubmissionChoice) -> Option<u16> {
         let mut details = task.steps.iter().filter_map(|step| step.details.as_ref());
         task.reused.is_some() || details.any(|details| details.cached)
     };
-    if tasks_of(job, &with_parts(job, &nodes)).iter().any(is_reused) {
+    if node_tasks(job, &with_parts(job, &nodes)).iter().any(is_reused) {
         return None;
     }
-    let scores: Vec<u32> = tasks_of(job, &nodes)
+    let scores: Vec<u32> = node_tasks(job, &nodes)
         .into_iter()
-        .filter_map(|task_id| score_of_task(job, task_id))
+        .filter_map(|task_id| task_score(job, task_id))
         .collect();
     let score = if choice.node.is_some() {
         scores
@@ -79,11 +79,11 @@ pub(crate) fn score(job: &JobState, choice: &SubmissionChoice) -> Option<u16> {
     u16::try_from(score).ok()
 }
 
-fn score_of_task(job: &JobState, task_id: TaskId) -> Option<u32> {
+fn task_score(job: &JobState, task_id: TaskId) -> Option<u32> {
     let task = job.tasks.get(&task_id)?;
     match (task.status, task.reason) {
         (TaskStatus::Succeeded, _) => {
-            let review = job.tasks[&producer_of(job, task_id)].current_reviews().last();
+            let review = job.tasks[&producer_task(job, task_id)].current_reviews().last();
             Some(
                 review
                     .and_then(|review| review.score_milli)
@@ -115,11 +115,11 @@ pub(crate) fn tokens_spent(job: &JobState, choice: &SubmissionChoice) -> RunToke
     let (total, runs) = if choice.node.is_none() {
         (job.spent.plus(job.saved), 1)
     } else {
-        let tasks = tasks_of(job, &with_parts(job, &nodes));
+        let tasks = node_tasks(job, &with_parts(job, &nodes));
         let costs = tasks.iter().map(|task_id| job.tasks[task_id].spent);
         (
             costs.reduce(Amount::plus).unwrap_or_default(),
-            tasks_of(job, &nodes).len().max(1) as u64,
+            node_tasks(job, &nodes).len().max(1) as u64,
         )
     };
     RunTokenUsage {

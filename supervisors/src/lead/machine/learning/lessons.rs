@@ -46,7 +46,7 @@ impl JournalBuffer {
             );
         }
         let answer = String::from_utf8_lossy(body.bytes());
-        lessons.extend(self.lessons_of_objection(task_id, Some(&answer)));
+        lessons.extend(self.objection_lessons(task_id, Some(&answer)));
         // Apply the limit to each polarity separately, because the review decides later which one counts.
         lessons.sort_by_key(rank);
         let mut counts = [0; 2];
@@ -76,7 +76,7 @@ impl JournalBuffer {
                 lesson.polarity == Polarity::Avoid && lesson.source != REPAIR_SOURCE
                     || lesson.source == TOOL_SOURCE
             });
-            lessons.extend(self.lessons_of_objection(task_id, None));
+            lessons.extend(self.objection_lessons(task_id, None));
         }
         lessons.sort_by_key(rank);
         lessons.truncate(PROPOSALS_PER_RUN_MAX);
@@ -95,7 +95,7 @@ impl JournalBuffer {
     }
 
     /// Returns the first objection as a lesson for the whole role, and the task as an example for similar tasks.
-    fn lessons_of_objection(&self, task_id: TaskId, accepted: Option<&str>) -> Vec<Proposal> {
+    fn objection_lessons(&self, task_id: TaskId, accepted: Option<&str>) -> Vec<Proposal> {
         let may_quote = self.job.spec.as_ref().is_some_and(|spec| spec.may_be_quoted());
         let task = self.job.tasks.get(&task_id).filter(|_| may_quote);
         let Some(objection) = task.and_then(first_objection) else {
@@ -108,14 +108,18 @@ impl JournalBuffer {
         if !reveals_answer(objection, accepted) {
             let quoted = quotation(objection, OBJECTION_BYTES_MAX);
             let text = format!("{OBJECTION_PREFIX}{quoted}");
-            lessons.push(lesson(Polarity::Avoid, text, source));
+            lessons.push(new_proposal(Polarity::Avoid, text, source));
         }
         if let Some(words) = self
             .self_contained_task(task_id)
             .filter(|_| accepted.is_some() || lessons.is_empty())
         {
             let polarity = accepted.map_or(Polarity::Avoid, |_| Polarity::Do);
-            lessons.push(lesson(polarity, example(words, objection, accepted), source));
+            lessons.push(new_proposal(
+                polarity,
+                format_example(words, objection, accepted),
+                source,
+            ));
         }
         lessons
     }
@@ -138,7 +142,7 @@ impl JournalBuffer {
             "{EXAMPLE_PREFIX}Task: {task} Accepted: {}",
             quotation(answer, EXAMPLE_BYTES_MAX)
         );
-        Some(lesson(Polarity::Do, text, ACCEPTED_SOURCE))
+        Some(new_proposal(Polarity::Do, text, ACCEPTED_SOURCE))
     }
 
     /// Returns the text of a task, unless its answer also depends on documents, tools, earlier turns or other tasks.
@@ -221,7 +225,7 @@ fn has_word(text: &str, word: &str) -> bool {
 }
 
 /// Formats an example. An accepted answer is not labeled as correct, because a check may pass a wrong one.
-fn example(task: &str, objection: &str, accepted: Option<&str>) -> String {
+fn format_example(task: &str, objection: &str, accepted: Option<&str>) -> String {
     let answer_bytes = accepted.map_or(0, str::len);
     let part = EXAMPLE_PART_BYTES.max(EXAMPLE_BYTES_MAX.saturating_sub(answer_bytes) / 2);
     let [task, objection] = [task, objection].map(|text| quotation(text, part));
@@ -232,7 +236,7 @@ fn example(task: &str, objection: &str, accepted: Option<&str>) -> String {
     format!("{EXAMPLE_PREFIX}Task: {task}{EXAMPLE_OBJECTION_INFIX}{objection}{repair}")
 }
 
-pub(crate) fn lesson(polarity: Polarity, text: String, source: &str) -> Proposal {
+pub(crate) fn new_proposal(polarity: Polarity, text: String, source: &str) -> Proposal {
     Proposal {
         polarity,
         body: SignalBody::Text { text },

@@ -17,7 +17,7 @@ struct TaskIdentity {
 }
 
 impl TaskIdentity {
-    fn of(job: &JobState, task_id: TaskId) -> Option<Self> {
+    fn for_task(job: &JobState, task_id: TaskId) -> Option<Self> {
         let (_, node) = job
             .node_of(task_id)
             .filter(|(index, _)| !job.nodes[*index].is_dropped())?;
@@ -39,14 +39,14 @@ pub(crate) struct Objections {
 
 impl Objections {
     /// Returns the objections to a parent's task, if it has any. `own` is the task's ID in the fork.
-    pub(crate) fn of(parent: &JobState, task_id: TaskId, own: TaskId) -> Option<Self> {
+    pub(crate) fn from_parent(parent: &JobState, task_id: TaskId, own: TaskId) -> Option<Self> {
         let violations: Vec<_> = parent.tasks.get(&task_id)?.objections().cloned().collect();
         if violations.is_empty() {
             return None;
         }
-        let subject = TaskIdentity::of(parent, task_id)?;
+        let subject = TaskIdentity::for_task(parent, task_id)?;
         let is_ambiguous = parent.tasks.iter().any(|(other, _)| {
-            *other != task_id && TaskIdentity::of(parent, *other).as_ref() == Some(&subject)
+            *other != task_id && TaskIdentity::for_task(parent, *other).as_ref() == Some(&subject)
         });
         Some(Self {
             subject,
@@ -67,7 +67,7 @@ impl Objections {
         {
             return None;
         }
-        let subject = TaskIdentity::of(job, task_id)?;
+        let subject = TaskIdentity::for_task(job, task_id)?;
         let found = all
             .iter()
             .find(|made| made.subject == subject && made.only_for.is_none_or(|own| own == task_id))?;

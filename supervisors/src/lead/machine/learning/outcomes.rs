@@ -40,7 +40,7 @@ use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::JobStatus;
 
 use super::choices;
-use super::lessons::lesson;
+use super::lessons::new_proposal;
 use crate::lead::budgeted_job::BudgetedJob;
 use crate::lead::machine::inputs::node_inputs::UNMET_PREFIX;
 use crate::lead::machine::journal::buffer::{JournalBuffer, ReceiptPhase};
@@ -76,7 +76,7 @@ pub fn unacknowledged_reports(job: BudgetedJob, ended_at: Timestamp) -> Vec<RunR
         lead.planning.failure = Some(lead.journal.job.detail.clone());
     }
     lead.propagate_failures();
-    let of_plan = score_of_plan(&lead);
+    let of_plan = plan_score(&lead);
     let open = lead
         .journal
         .job
@@ -103,7 +103,7 @@ impl JournalBuffer {
             .job
             .tasks
             .get(&task_id)
-            .map_or_else(Vec::new, |task| self.outcomes_of_work(task_id, task));
+            .map_or_else(Vec::new, |task| self.worker_outcomes(task_id, task));
         self.report_run(worker_receipt_id(&self.job, task_id), outcomes);
     }
 
@@ -216,10 +216,10 @@ impl JournalBuffer {
         let is_telling = !self.was_impaired(state.task_id) && self.job.fork().is_none();
         RunReport {
             outcomes: outcomes.into_iter().filter(|_| is_telling).collect(),
-            proposals: self.lessons_of(receipt.receipt_id, state),
+            proposals: self.proposed_lessons(receipt.receipt_id, state),
             share: spec.map(|spec| spec.knowledge.share).unwrap_or_default(),
             at: self.now,
-            spent: self.tokens_of_run(receipt.receipt_id, state.task_id),
+            spent: self.run_tokens(receipt.receipt_id, state.task_id),
             refused: self.was_rejected(receipt.receipt_id, state.task_id),
             receipt,
             version: self
@@ -246,9 +246,9 @@ impl JournalBuffer {
     /// Returns the tokens spent by a receipt's run: its agent's recorded steps across all attempts. A planner is
     /// attributed the whole job's steps, because the plan's shape determines them. The result depends only on the
     /// journal, so every lead computes the same one.
-    fn tokens_of_run(&self, receipt_id: ReceiptId, task_id: TaskId) -> Option<RunTokenUsage> {
+    fn run_tokens(&self, receipt_id: ReceiptId, task_id: TaskId) -> Option<RunTokenUsage> {
         let is = |kind: AgentKind| receipt_id == ReceiptId::derive(task_id, kind.as_str());
-        if let Some(choice) = choices::choice_of(&self.job, receipt_id) {
+        if let Some(choice) = choices::choice_for_receipt(&self.job, receipt_id) {
             return Some(choices::tokens_spent(&self.job, choice));
         }
         if is(AgentKind::Planner) {
@@ -267,7 +267,7 @@ impl JournalBuffer {
     }
 
     /// Returns the lessons that a run proposes. Work that was not judged proposes none.
-    fn lessons_of(&self, receipt_id: ReceiptId, state: &ReceiptState) -> Vec<Proposal> {
+    fn proposed_lessons(&self, receipt_id: ReceiptId, state: &ReceiptState) -> Vec<Proposal> {
         let task = self.job.tasks.get(&state.task_id);
         let is_judged = task.is_some_and(|task| match task.status {
             _ if task.is_refused(state.task_id, receipt_id) => true,
@@ -289,7 +289,7 @@ impl JournalBuffer {
         let of_round = met.map(|until| {
             let text =
                 format!("Earlier work of this kind was redone until {until}. Check this before you answer.");
-            lesson(Polarity::Avoid, text, "")
+            new_proposal(Polarity::Avoid, text, "")
         });
         of_round
             .into_iter()
@@ -307,7 +307,7 @@ impl JournalBuffer {
         state.receipt.as_deref().filter(|_| !state.credited)
     }
 
-    pub(crate) fn outcome(
+    pub(crate) fn scored_outcome(
         &self,
         receipt_id: ReceiptId,
         score_milli: u16,
@@ -322,7 +322,7 @@ impl JournalBuffer {
         }
     }
 
-    fn outcomes_of_work(&self, task_id: TaskId, task: &TaskState) -> Vec<ScoredOutcome> {
+    fn worker_outcomes(&self, task_id: TaskId, task: &TaskState) -> Vec<ScoredOutcome> {
         let receipt_id = task.worker_receipt(task_id);
         let Some(spec) = self.job.spec.as_ref() else {
             return Vec::new();
@@ -332,14 +332,14 @@ impl JournalBuffer {
         match (task.status, task.reason, last) {
             (TaskStatus::Succeeded, _, review) if review.is_none_or(Review::accepted) => {
                 let score = review.and_then(score);
-                let score = score.map(|score| self.outcome(receipt_id, score, class));
+                let score = score.map(|score| self.scored_outcome(receipt_id, score, class));
                 let mut outcomes: Vec<ScoredOutcome> = score.into_iter().collect();
                 if review.is_some() && spec.review.opinion {
-                    outcomes.push(self.outcome(receipt_id, SCORE_FULL, EvidenceClass::Judge));
+                    outcomes.push(self.scored_outcome(receipt_id, SCORE_FULL, EvidenceClass::Judge));
                 }
                 if outcomes.is_empty() {
                     // Unmeasured work is self-reported: by submitting it, the agent claims that it is good.
-                    outcomes.push(self.outcome(receipt_id, SCORE_FULL, EvidenceClass::SelfReport));
+                    outcomes.push(self.scored_outcome(receipt_id, SCORE_FULL, EvidenceClass::SelfReport));
                 }
                 // If the model was chosen by routing, revisions do not lower its score, because they already
                 // raise its cost.
@@ -352,31 +352,26 @@ impl JournalBuffer {
             (TaskStatus::Failed, Some(ReasonCode::CriticRejected), Some(review))
                 if is_only_opinion(review) =>
             {
-                vec![self.outcome(receipt_id, 0, EvidenceClass::Judge)]
+                vec![self.scored_outcome(receipt_id, 0, EvidenceClass::Judge)]
             }
             // The version exists, but no critic produced a valid verdict. That is the critic's failure.
             (TaskStatus::Failed, Some(ReasonCode::ContractViolation), _) if task.unreviewed().is_some() => {
                 Vec::new()
             }
             (TaskStatus::Failed, Some(reason), _) if reason.judges_work() => {
-                vec![self.outcome(receipt_id, 0, class)]
+                vec![self.scored_outcome(receipt_id, 0, class)]
             }
             _ => Vec::new(),
         }
     }
 
     /// Returns the outcome of a tier whose work was rejected before the task escalated.
-    fn outcome_of_rejected_tier(
-        &self,
-        task_id: TaskId,
-        task: &TaskState,
-        tier: usize,
-    ) -> Option<ScoredOutcome> {
+    fn rejected_tier_outcome(&self, task_id: TaskId, task: &TaskState, tier: usize) -> Option<ScoredOutcome> {
         let class = match task.refused_tiers.get(tier)?.escalation.reason {
             ReasonCode::OpinionRejected => EvidenceClass::Judge,
             _ => self.job.spec.as_ref()?.evidence_class(task.path()),
         };
-        Some(self.outcome(worker_receipt(task_id, tier), 0, class))
+        Some(self.scored_outcome(worker_receipt(task_id, tier), 0, class))
     }
 
     pub(crate) fn outcomes_at_end(
@@ -391,21 +386,21 @@ impl JournalBuffer {
             task.and_then(|task| Some((task, task.refused_tier(task_id, receipt_id)?)))
         {
             return self
-                .outcome_of_rejected_tier(task_id, task, tier)
+                .rejected_tier_outcome(task_id, task, tier)
                 .into_iter()
                 .collect();
         }
-        let score = if let Some(choice) = choices::choice_of(&self.job, receipt_id) {
+        let score = if let Some(choice) = choices::choice_for_receipt(&self.job, receipt_id) {
             choices::score(&self.job, choice)
         } else if is(AgentKind::Planner) {
             of_plan
         } else if is(AgentKind::Critic) {
-            task.and_then(|task| self.score_of_critic(task_id, task))
+            task.and_then(|task| self.critic_score(task_id, task))
         } else {
-            return task.map_or_else(Vec::new, |task| self.outcomes_of_work(task_id, task));
+            return task.map_or_else(Vec::new, |task| self.worker_outcomes(task_id, task));
         };
         score
-            .map(|score| self.outcome(receipt_id, score, EvidenceClass::Verifier))
+            .map(|score| self.scored_outcome(receipt_id, score, EvidenceClass::Verifier))
             .into_iter()
             .collect()
     }
@@ -413,7 +408,7 @@ impl JournalBuffer {
     /// Returns a score of 0 if the critic is known to have failed: either a later `check` node rejected work that the
     /// critic accepted, or none of the critic's verdicts met the contract. Otherwise returns `None`, because its
     /// accuracy is unknown.
-    fn score_of_critic(&self, task_id: TaskId, task: &TaskState) -> Option<u16> {
+    fn critic_score(&self, task_id: TaskId, task: &TaskState) -> Option<u16> {
         let gave_none = task.reason == Some(ReasonCode::ContractViolation) && task.unreviewed().is_some();
         let (_, node) = self.job.node_of(task_id)?;
         let nodes = self.job.plan.as_ref()?.nodes.iter().zip(&self.job.nodes);
@@ -476,7 +471,7 @@ pub(in crate::lead) fn work_cost(job: &JobState, report: &RunReport) -> Option<W
         steps.filter(|step| step.phase == StepPhase::Work && matches!(step.kind, StepKind::Model { .. }));
     let spent = report.spent?;
     let is_accepted = refused_tier.is_none() && task.status == TaskStatus::Succeeded;
-    Some(WorkCost::of_task(
+    Some(WorkCost::for_task(
         is_accepted,
         calls.count() as u64,
         spent.tokens_in.saturating_add(spent.tokens_out),
@@ -519,16 +514,16 @@ fn score(review: &Review) -> Option<u16> {
 }
 
 /// Returns the plan's score, if it can be determined yet.
-pub(crate) fn score_of_plan<B: MutantConfig>(lead: &Lead<B>) -> Option<u16> {
+pub(crate) fn plan_score<B: MutantConfig>(lead: &Lead<B>) -> Option<u16> {
     match &lead.planning.failure {
-        Some(_) => score_of_planning(&lead.journal.job),
+        Some(_) => planning_score(&lead.journal.job),
         None if lead.state != LeadState::Working && !lead.progress().is_complete() => None,
-        None => score_of_result(lead.progress()),
+        None => result_score(lead.progress()),
     }
 }
 
 /// Returns the score of failed planning: 0 if the proposals were rejected, and otherwise `None`.
-fn score_of_planning(job: &BudgetedJob) -> Option<u16> {
+fn planning_score(job: &BudgetedJob) -> Option<u16> {
     let planning = job.tasks.get(&TaskId::planning(job.job_id));
     // A planning task that was cancelled with its job has no verdict of its own.
     let planning = planning.filter(|task| task.status != TaskStatus::Cancelled);
@@ -538,9 +533,9 @@ fn score_of_planning(job: &BudgetedJob) -> Option<u16> {
 }
 
 /// Returns the score of a plan that ran: the final review's score of its result, or 0 if its work was rejected.
-fn score_of_result(progress: PlanProgress<'_>) -> Option<u16> {
+fn result_score(progress: PlanProgress<'_>) -> Option<u16> {
     if let Some(index) = progress.first_unsuccessful_node() {
-        let cause = progress.cause_of(index);
+        let cause = progress.failure_origin(index);
         return progress.first_failure(cause).0.judges_work().then_some(0);
     }
     let job = progress.job;

@@ -23,7 +23,8 @@ use serde_json::Value;
 
 use crate::lead::machine::plan::parts::pinned_model;
 use crate::lead::machine::tasks::assignment::{
-    author_of, default_model, degradation_of, receipt_id_of, receipt_state, routable_models, routed_model,
+    agent_receipt_id, author_role, default_model, receipt_state, routable_models, routed_model,
+    task_degradation,
 };
 use crate::lead::machine::tasks::task_context::{Prices, TaskContext, content_digest};
 
@@ -89,7 +90,7 @@ impl<'a> TaskContext<'a> {
         let mut state = agent.attributes(role);
         state.extend(own_tools.map(ToolSpec::attribute));
         Some(RecallRequest {
-            receipt_id: receipt_id_of(self.job, key),
+            receipt_id: agent_receipt_id(self.job, key),
             job_id: self.job.job_id,
             task_id: key.task_id,
             seed: self.seed(key),
@@ -101,7 +102,7 @@ impl<'a> TaskContext<'a> {
             text: words.into_iter().flatten().collect::<Vec<_>>().join("\n"),
             state,
             schemas: agent.schemas(role),
-            reads_text: agent.reads_text(role),
+            reads_text: agent.follows_lessons(role),
             ways: agent.strategy_options(role),
             // These are upper limits. The node's configuration decides how much is actually shown.
             tokens_max: SIGNAL_TOKENS_SHOWN_MAX,
@@ -114,7 +115,7 @@ impl<'a> TaskContext<'a> {
 
     /// Returns the tenant, scope and attributes that an agent's tool call guards are matched against. They are built as
     /// for its recall.
-    pub(crate) fn setting(&self, key: AgentKey) -> TaskProperties {
+    pub(crate) fn task_properties(&self, key: AgentKey) -> TaskProperties {
         let agent = self.profile(key);
         let known = agent.and_then(|agent| Some((agent, agent.role()?)));
         let setting = known.and_then(|(agent, role)| {
@@ -148,7 +149,7 @@ impl<'a> TaskContext<'a> {
             kind: key.kind,
             spec: self.job.spec.as_deref()?,
             node: self.job.node_of(key.task_id).map(|(_, node)| &**node),
-            author: author_of(self.job, key.task_id),
+            author: author_role(self.job, key.task_id),
             roles: self.roles,
             document_kind: item
                 .and_then(|item| item.kind)
@@ -160,7 +161,7 @@ impl<'a> TaskContext<'a> {
             rejected_model: task
                 .and_then(|task| task.refused_tiers.last())
                 .map(|rejected| &rejected.escalation.from),
-            level: degradation_of(self.job, key.task_id),
+            level: task_degradation(self.job, key.task_id),
         })
     }
 
@@ -290,7 +291,7 @@ impl<'a> AgentProfile<'a> {
                 price: prices.get(model).copied(),
                 state: agent.attributes(role),
                 schemas: agent.schemas(role),
-                reads_text: agent.reads_text(role),
+                reads_text: agent.follows_lessons(role),
                 refused: false,
             }
         };
@@ -326,23 +327,23 @@ impl<'a> AgentProfile<'a> {
 
     /// Whether the agent can follow textual lessons. Its role must receive them, and be a program or a model that
     /// understands language.
-    fn reads_text(&self, role: &ReadyRole) -> bool {
-        role.receives_signals() && self.has_language(role)
+    fn follows_lessons(&self, role: &ReadyRole) -> bool {
+        role.receives_signals() && self.understands_language(role)
     }
 
-    fn has_language(&self, role: &ReadyRole) -> bool {
+    fn understands_language(&self, role: &ReadyRole) -> bool {
         !role.is_model() || self.model().provider() != ModelName::default().provider()
     }
 
     /// Returns the schemas of the action signals that the agent can follow.
     fn schemas(&self, role: &ReadyRole) -> Vec<String> {
         let bundle = self.roles.bundle();
-        let reads_text = self.reads_text(role);
+        let reads_text = self.follows_lessons(role);
         // Strategies whose values the bundle lists are given to the agent as text. The others come from a
         // composer, and apply only to the default provider's models, which do not understand language.
         let follows = |strategy: &&String| match bundle.strategy_values(strategy) {
             Some(_) => reads_text,
-            None => !self.has_language(role),
+            None => !self.understands_language(role),
         };
         let strategies = role.spec.strategies.iter().filter(follows);
         let mut schemas: Vec<String> = strategies

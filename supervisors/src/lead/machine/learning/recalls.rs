@@ -7,11 +7,11 @@ use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::knowledge::recall::SnapshotRef;
 use anthill_contracts::knowledge::signal::Receipt;
 
-use super::outcomes::{SNAPSHOT_LOSSES_MAX, SnapshotPinState, score_of_plan};
+use super::outcomes::{SNAPSHOT_LOSSES_MAX, SnapshotPinState, plan_score};
 use crate::lead::machine::journal::buffer::{DeferredAction, ReceiptPhase};
 use crate::lead::machine::lifecycle::LeadState;
 use crate::lead::machine::messages::LeadAction;
-use crate::lead::machine::tasks::assignment::receipt_id_of;
+use crate::lead::machine::tasks::assignment::agent_receipt_id;
 use crate::lead::machine::tasks::phases::TaskPhase;
 use crate::lead::machine::{Lead, MutantConfig};
 
@@ -101,7 +101,7 @@ impl<B: MutantConfig> Lead<B> {
         if !self.phases.leave(key.task_id, TaskPhase::Recalling(key)) {
             return;
         }
-        let receipt_id = receipt_id_of(&self.journal.job, key);
+        let receipt_id = agent_receipt_id(&self.journal.job, key);
         if self.mutants.enabled().recall_again {
             self.journal
                 .receipt_phases
@@ -123,7 +123,7 @@ impl<B: MutantConfig> Lead<B> {
         if has_started {
             self.start_agent(key);
         } else if self.state == LeadState::Working {
-            if key.kind == AgentKind::Planner && self.progress().leaves_shape_open() {
+            if key.kind == AgentKind::Planner && self.progress().has_auto_shape() {
                 self.journal.defer(DeferredAction::MakePlan);
             } else {
                 self.start_attempt(key.task_id);
@@ -154,7 +154,7 @@ impl<B: MutantConfig> Lead<B> {
                 })
                 .map(|(receipt_id, state)| (*receipt_id, state.task_id))
                 .collect();
-            let of_plan = score_of_plan(self);
+            let of_plan = plan_score(self);
             for (receipt_id, task_id) in open {
                 let outcomes = self.journal.outcomes_at_end(receipt_id, task_id, of_plan);
                 self.journal.report_run(receipt_id, outcomes);

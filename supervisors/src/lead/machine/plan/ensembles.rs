@@ -73,7 +73,7 @@ impl EnsembleNode<'_> {
             .unwrap_or_default()
     }
 
-    fn next_move(&self) -> EnsembleAction {
+    fn next_action(&self) -> EnsembleAction {
         let states = self.states();
         match (&self.node.width, &self.node.debate) {
             (Some(width), _) => selection::next_for_width(width, &states),
@@ -158,7 +158,7 @@ impl<B: MutantConfig> Lead<B> {
         };
         if !indexes.is_empty() && indexes.iter().all(is_skipped) {
             return self
-                .agentless()
+                .agentless_nodes()
                 .skip(index, node, "all of its attempts were skipped".to_owned());
         }
         let Some(shaped) = self.poll_ensemble(index, node, &indexes) else {
@@ -179,7 +179,7 @@ impl<B: MutantConfig> Lead<B> {
             }
             return true;
         }
-        match shaped.next_move() {
+        match shaped.next_action() {
             EnsembleAction::Wait => return false,
             EnsembleAction::Start(count) => self.start_members(&shaped, count),
             EnsembleAction::Take(position, why) => {
@@ -238,7 +238,7 @@ impl<B: MutantConfig> Lead<B> {
                 task_id,
                 node: Arc::clone(self.progress().plan_node(*index)?),
                 state: if self.progress().is_finished(*index) {
-                    state_of(task, answer.map(|(key, _)| key))
+                    member_state(task, answer.map(|(key, _)| key))
                 } else {
                     Attempt::Open
                 },
@@ -271,7 +271,7 @@ impl<B: MutantConfig> Lead<B> {
             .iter()
             .filter_map(|member| self.progress().plan_node(*member));
         let outputs = names
-            .filter_map(|member| self.task_context().output_of(node, &member.id).ok())
+            .filter_map(|member| self.task_context().single_output(node, &member.id).ok())
             .collect();
         let compare = node
             .width
@@ -501,7 +501,7 @@ impl<B: MutantConfig> Lead<B> {
 }
 
 /// Returns the state of a member that has ended.
-fn state_of(task: &TaskState, key: Option<Digest>) -> Attempt {
+fn member_state(task: &TaskState, key: Option<Digest>) -> Attempt {
     match (key, task.status, task.reason) {
         (Some(key), ..) => {
             let score = task

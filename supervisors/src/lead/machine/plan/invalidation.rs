@@ -17,7 +17,7 @@ use anthill_contracts::job::plan::{MapItem, PlanPatch};
 use anthill_contracts::job::state::{LedgerEntry, TaskState};
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 
-use super::parts::{PARTS_AUTHOR, ensemble_of, members, nodes_where, tasks_of};
+use super::parts::{PARTS_AUTHOR, members, node_tasks, nodes_where, owning_ensemble};
 use super::plan_progress::{NodePhase, PlanProgress};
 use crate::lead::machine::Invalidation;
 use crate::lead::machine::journal::buffer::JournalBuffer;
@@ -47,7 +47,7 @@ impl JournalBuffer {
         let owner = self
             .job
             .node_of(task_id)
-            .and_then(|(_, node)| ensemble_of(&self.job, node));
+            .and_then(|(_, node)| owning_ensemble(&self.job, node));
         let owner = owner.map(|(node, _)| TaskId::derive(self.job.job_id, &node.id, None));
         if self.job.tasks.get(&task_id).is_some_and(|task| task.attempt == 0) {
             for task_id in owner.into_iter().chain([task_id]) {
@@ -167,7 +167,7 @@ impl Invalidator<'_> {
             .iter()
             .filter_map(|index| Some(self.progress().plan_node(*index)?.id.clone()))
             .collect();
-        for task_id in tasks_of(job, &nodes) {
+        for task_id in node_tasks(job, &nodes) {
             self.journal.release_task(task_id);
             self.journal.emit(JobEvent::TaskReopened { task_id, item: None });
         }
@@ -186,7 +186,7 @@ impl Invalidator<'_> {
 
     /// Reopens the tasks of a `map` node that failed only because of its dependencies, which have now succeeded. A task
     /// whose item is listed again normally retains its result, but these tasks never ran.
-    pub(crate) fn retry_dependent(&mut self, index: usize) {
+    pub(crate) fn retry_dependency_failures(&mut self, index: usize) {
         let job = &self.journal.job;
         let has_failed = |task_id: &&TaskId| {
             let task = job.tasks.get(task_id);
@@ -289,9 +289,9 @@ impl Invalidator<'_> {
 
     /// Reopens the tasks of one document. Returns the document's parts that have no task yet.
     fn retry_document(&mut self, path: &str, tasks: &[TaskId], listed: &[Arc<MapItem>]) -> Vec<Arc<MapItem>> {
-        let now = parts_of(path, listed);
+        let now = document_parts(path, listed);
         let is_same = |task_id: &TaskId| {
-            let slice = self.progress().slice_of(*task_id);
+            let slice = self.progress().document_slice(*task_id);
             now.first()
                 .and_then(|item| item.document.as_ref())
                 .map(|now| now.digest)
@@ -349,7 +349,7 @@ impl Invalidator<'_> {
 
 /// Returns a document's parts in the new listing. For a directory that could not be read before, returns the parts of
 /// all its files.
-fn parts_of(path: &str, listed: &[Arc<MapItem>]) -> Vec<Arc<MapItem>> {
+fn document_parts(path: &str, listed: &[Arc<MapItem>]) -> Vec<Arc<MapItem>> {
     let of = |wanted: &dyn Fn(&str) -> bool| -> Vec<Arc<MapItem>> {
         let parts = listed.iter().filter(|item| {
             let document = item.document.as_ref();

@@ -10,7 +10,7 @@ use anthill_contracts::id::TaskId;
 use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::plan::{MapItem, PlanNode};
 use anthill_contracts::job::spec::JobSpec;
-use anthill_contracts::ports::native::Natives;
+use anthill_contracts::ports::native::NativeRegistry;
 
 /// A request to find an earlier job's result for the same work.
 #[derive(Debug, Clone)]
@@ -30,7 +30,7 @@ pub struct MemoLookup {
 impl MemoLookup {
     /// Returns the memo key of the work. `coverage` is [`Self::covered`] with its listing loaded, and is ignored if the
     /// task has an item.
-    pub fn key(&self, roles: &Roles, natives: &Natives, coverage: &Coverage) -> Option<Digest> {
+    pub fn key(&self, roles: &Roles, natives: &NativeRegistry, coverage: &Coverage) -> Option<Digest> {
         let input = match &self.item {
             Some(item) => MemoInput::Item(item),
             None => MemoInput::Whole {

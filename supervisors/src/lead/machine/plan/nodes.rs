@@ -81,7 +81,7 @@ impl<B: MutantConfig> Lead<B> {
         };
         if !deps.iter().all(|dep| self.progress().node_succeeded(*dep)) {
             if !self.rounds().try_next_round(index, &node, None) {
-                self.agentless().fail_for_dependency(index, &node);
+                self.agentless_nodes().fail_for_dependency(index, &node);
             }
             return true;
         }
@@ -90,19 +90,23 @@ impl<B: MutantConfig> Lead<B> {
             return true;
         }
         let found = match self.decide_launch(index, &node) {
-            LaunchDecision::Skip(detail) => return self.agentless().skip(index, &node, detail),
+            LaunchDecision::Skip(detail) => return self.agentless_nodes().skip(index, &node, detail),
             LaunchDecision::Repeat(detail) => return self.repeat_subplan(index, &node, &detail),
             LaunchDecision::Pending => return false,
             LaunchDecision::Ask(wording) => {
-                return self.agentless().launch_question(index, &node, Some(&wording));
+                return self
+                    .agentless_nodes()
+                    .launch_question(index, &node, Some(&wording));
             }
             LaunchDecision::Start(found) => found,
         };
         match node.kind {
             NodeKind::List if node.lists_inputs() => self.launch_documents(index),
             NodeKind::Map => self.launch_map(index, &node, found),
-            NodeKind::List | NodeKind::Join | NodeKind::Subplan => self.agentless().launch_join(index, &node),
-            NodeKind::Ask => self.agentless().launch_question(index, &node, None),
+            NodeKind::List | NodeKind::Join | NodeKind::Subplan => {
+                self.agentless_nodes().launch_join(index, &node)
+            }
+            NodeKind::Ask => self.agentless_nodes().launch_question(index, &node, None),
             NodeKind::Reduce | NodeKind::Agent | NodeKind::Tool | NodeKind::Check => {
                 self.nodes.insert(index, NodePhase::Launched);
                 self.queue_tasks(index);
@@ -118,7 +122,7 @@ impl<B: MutantConfig> Lead<B> {
         };
         if members(&self.journal.job, &node.id).is_empty() {
             match self.decide_launch(index, &node) {
-                LaunchDecision::Skip(detail) => return self.agentless().skip(index, &node, detail),
+                LaunchDecision::Skip(detail) => return self.agentless_nodes().skip(index, &node, detail),
                 LaunchDecision::Pending => return false,
                 _ => {}
             }
@@ -199,11 +203,11 @@ impl<B: MutantConfig> Lead<B> {
     fn launch_map(&mut self, index: usize, node: &PlanNode, found: FoundList) -> bool {
         let state = &self.journal.job.nodes[index];
         if let Some(Err(detail)) = found {
-            return self.agentless().fail_without_list(index, node, &detail);
+            return self.agentless_nodes().fail_without_list(index, node, &detail);
         }
         if !state.expanded || state.stale {
             let items = found.and_then(Result::ok);
-            let Some(items) = items.or_else(|| self.task_context().items_of(index, node)) else {
+            let Some(items) = items.or_else(|| self.task_context().map_items(index, node)) else {
                 self.request_listing();
                 return false;
             };
@@ -213,7 +217,7 @@ impl<B: MutantConfig> Lead<B> {
                 items,
             });
         }
-        self.invalidator().retry_dependent(index);
+        self.invalidator().retry_dependency_failures(index);
         self.nodes.insert(index, NodePhase::Launched);
         self.queue_tasks(index);
         true

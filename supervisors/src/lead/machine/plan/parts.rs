@@ -41,7 +41,7 @@ pub(crate) fn with_subtasks(job: &JobState, mut nodes: Vec<usize>) -> Vec<usize>
 }
 
 /// Returns the tasks of the given nodes.
-pub(crate) fn tasks_of(job: &JobState, nodes: &[usize]) -> Vec<TaskId> {
+pub(crate) fn node_tasks(job: &JobState, nodes: &[usize]) -> Vec<TaskId> {
     nodes
         .iter()
         .flat_map(|index| &job.nodes[*index].tasks)
@@ -55,24 +55,24 @@ pub(crate) fn lineage(job: &JobState, task_id: TaskId) -> impl Iterator<Item = T
 }
 
 /// Returns the task at the top of a subtask's delegation chain, or the task itself if it is not a subtask.
-pub(crate) fn root_of(job: &JobState, task_id: TaskId) -> TaskId {
+pub(crate) fn root_task(job: &JobState, task_id: TaskId) -> TaskId {
     lineage(job, task_id).last().unwrap_or(task_id)
 }
 
 /// Returns the calls of a task and of all subtasks below it.
-pub(crate) fn calls_below(job: &JobState, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {
+pub(crate) fn subtree_calls(job: &JobState, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {
     let below = nodes_where(job, |node| {
         node.parent()
             .is_some_and(|parent| lineage(job, parent).any(|above| above == task_id))
     });
-    let tasks = [task_id].into_iter().chain(tasks_of(job, &below));
+    let tasks = [task_id].into_iter().chain(node_tasks(job, &below));
     tasks.flat_map(|task_id| job.calls.of_task(task_id))
 }
 
 /// Returns the task whose agent produced a task's output. For an ensemble node, that is the selected member.
-pub(crate) fn producer_of(job: &JobState, task_id: TaskId) -> TaskId {
+pub(crate) fn producer_task(job: &JobState, task_id: TaskId) -> TaskId {
     let shaped = job.node_of(task_id).filter(|(_, node)| node.is_ensemble());
-    let members = shaped.map(|(_, node)| tasks_of(job, &members(job, &node.id)));
+    let members = shaped.map(|(_, node)| node_tasks(job, &members(job, &node.id)));
     let has_made = |member: &TaskId| job.tasks[member].output == job.tasks[&task_id].output;
     members.into_iter().flatten().find(has_made).unwrap_or(task_id)
 }
@@ -102,7 +102,10 @@ pub(crate) fn pinned_model(node: &PlanNode) -> Option<&ModelName> {
 }
 
 /// Returns the ensemble node that `node` is a member of, with its task.
-pub(crate) fn ensemble_of<'a>(job: &'a JobState, node: &PlanNode) -> Option<(&'a PlanNode, &'a TaskState)> {
+pub(crate) fn owning_ensemble<'a>(
+    job: &'a JobState,
+    node: &PlanNode,
+) -> Option<(&'a PlanNode, &'a TaskState)> {
     let owner = node.within.as_ref().filter(|owner| node.is_member_of(owner))?;
     let task_id = *job.nodes[job.node_index(owner)?].tasks.first()?;
     Some((job.node_of(task_id)?.1, job.tasks.get(&task_id)?))
@@ -110,7 +113,7 @@ pub(crate) fn ensemble_of<'a>(job: &'a JobState, node: &PlanNode) -> Option<(&'a
 
 /// Returns the peer statements that an ensemble member is shown.
 pub(crate) fn peers(job: &JobState, roles: &Roles, node: &PlanNode) -> PeerContext {
-    let Some(((owner, _), plan)) = ensemble_of(job, node).zip(job.plan.as_ref()) else {
+    let Some(((owner, _), plan)) = owning_ensemble(job, node).zip(job.plan.as_ref()) else {
         return PeerContext::default();
     };
     let before = node

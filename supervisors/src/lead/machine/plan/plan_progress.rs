@@ -139,7 +139,7 @@ impl<'a> PlanProgress<'a> {
     pub(crate) fn failed_writer(&self) -> Option<TaskId> {
         let index = self.result_node()?;
         let mut unsound = (0..self.job.nodes.len()).filter(|other| !self.node_succeeded(*other));
-        let is_only_cause = unsound.all(|other| self.cause_of(other) == index);
+        let is_only_cause = unsound.all(|other| self.failure_origin(other) == index);
         let [task_id] = self.job.nodes[index].tasks[..] else {
             return None;
         };
@@ -153,7 +153,7 @@ impl<'a> PlanProgress<'a> {
     }
 
     /// Returns the node in which a node's failure originated.
-    pub(crate) fn cause_of(&self, mut index: usize) -> usize {
+    pub(crate) fn failure_origin(&self, mut index: usize) -> usize {
         // This terminates, because dependencies are acyclic.
         loop {
             let deps = self.dep_indexes(index);
@@ -376,7 +376,7 @@ impl<'a> PlanProgress<'a> {
         by_path
     }
 
-    pub(crate) fn slice_of(&self, task_id: TaskId) -> Option<&'a DocumentSlice> {
+    pub(crate) fn document_slice(&self, task_id: TaskId) -> Option<&'a DocumentSlice> {
         self.job.tasks.get(&task_id)?.item.as_ref()?.document.as_ref()
     }
 
@@ -403,7 +403,7 @@ impl<'a> PlanProgress<'a> {
         false
     }
 
-    pub(crate) fn leaves_shape_open(&self) -> bool {
+    pub(crate) fn has_auto_shape(&self) -> bool {
         self.job
             .spec
             .as_ref()

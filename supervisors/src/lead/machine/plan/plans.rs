@@ -63,7 +63,7 @@ impl<B: MutantConfig> Lead<B> {
             attempt: 1,
             kind: AgentKind::Planner,
         };
-        if self.progress().leaves_shape_open()
+        if self.progress().has_auto_shape()
             && self
                 .task_context()
                 .wants_recall(key, self.journal.has_requested_recall(key))

@@ -72,7 +72,10 @@ impl SubplanRounds<'_> {
             return false;
         }
         let reason = reason.map_or_else(
-            || self.progress().describe_failure(self.progress().cause_of(result)),
+            || {
+                self.progress()
+                    .describe_failure(self.progress().failure_origin(result))
+            },
             str::to_owned,
         );
         let told = PlanNode {

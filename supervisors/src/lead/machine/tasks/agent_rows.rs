@@ -73,7 +73,7 @@ impl<B: MutantConfig> Lead<B> {
             .as_ref()
             .is_some_and(|role| !self.roles.bundle().delegates_of(role).is_empty())
         {
-            row.strategy = Some(self.supervision_by(task_id).unwrap_or_default().strategy);
+            row.strategy = Some(self.supervision_settings(task_id).unwrap_or_default().strategy);
         }
         row.state = match self.phases.get(task_id) {
             Some(TaskPhase::Working(_)) => ActorState::Running,

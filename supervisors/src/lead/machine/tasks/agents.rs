@@ -12,7 +12,9 @@ use anthill_contracts::job::state::TaskState;
 use anthill_contracts::job::step::{StepKind, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
 
-use super::assignment::{AgentAssignment, AgentTask, author_of, default_model, degradation_of, routed_model};
+use super::assignment::{
+    AgentAssignment, AgentTask, author_role, default_model, routed_model, task_degradation,
+};
 use super::crashes::CrashHandler;
 use super::phases::TaskPhase;
 use crate::lead::machine::journal::buffer::DeferredAction;
@@ -70,9 +72,9 @@ impl<B: MutantConfig> Lead<B> {
     }
 
     /// Builds everything needed to start an agent. Returns `None` if a worker's or critic's task has no plan node.
-    pub(crate) fn agent_plan(&mut self, key: AgentKey) -> Option<AgentAssignment> {
-        let spec = self.spec_of(key)?;
-        let model = self.model_of(key)?;
+    pub(crate) fn build_assignment(&mut self, key: AgentKey) -> Option<AgentAssignment> {
+        let spec = self.agent_spec(key)?;
+        let model = self.agent_model(key)?;
         let task = self.journal.job.tasks.get(&key.task_id)?;
         let part = self
             .journal
@@ -92,7 +94,7 @@ impl<B: MutantConfig> Lead<B> {
             needs_full_limit: task.needs_full_limit(),
             sample: u64::from(task.base().times) << 16 | u64::from(part.map_or(0, NodePurpose::sample)),
             branches: branches(&self.journal.job, key.task_id),
-            setting: Arc::new(self.task_context().setting(key)),
+            setting: Arc::new(self.task_context().task_properties(key)),
             task: match key.kind {
                 AgentKind::Planner => AgentTask::Plan(Box::new(
                     self.task_context().planner_task(key, task, &spec, round),
@@ -109,14 +111,14 @@ impl<B: MutantConfig> Lead<B> {
     fn worker_task(&self, key: AgentKey, task: &TaskState, spec: &Arc<JobSpec>) -> Option<WorkerTask> {
         if let Some((node, node_outputs)) = self
             .undo_node(key.task_id)
-            .or_else(|| self.apply_node(key.task_id))
+            .or_else(|| self.patch_tool_node(key.task_id))
         {
             let task = self.task_context().worker_task(key, task, spec, &node);
             return Some(WorkerTask { node_outputs, ..task });
         }
         let (_, node) = self.journal.job.node_of(key.task_id)?;
         Some(WorkerTask {
-            effects: self.done_writes(key.task_id),
+            effects: self.completed_writes(key.task_id),
             writes: self.writes_of_run(key.task_id),
             open_calls: self.open_calls_of_run(key.task_id),
             ..self.task_context().worker_task(key, task, spec, node)
@@ -125,9 +127,9 @@ impl<B: MutantConfig> Lead<B> {
 
     /// Returns the spec that an agent runs with, in which fallbacks replace any models that were unavailable for its
     /// task.
-    fn spec_of(&mut self, key: AgentKey) -> Option<Arc<JobSpec>> {
+    fn agent_spec(&mut self, key: AgentKey) -> Option<Arc<JobSpec>> {
         let mut spec = match key.kind {
-            AgentKind::Worker => self.spec_of_worker(key)?,
+            AgentKind::Worker => self.worker_spec(key)?,
             AgentKind::Critic | AgentKind::Planner => self.journal.job.spec.clone()?,
         };
         let task = self.journal.job.tasks.get(&key.task_id);
@@ -142,10 +144,10 @@ impl<B: MutantConfig> Lead<B> {
 
     /// Returns the spec that a worker runs with. Its model is the one chosen for the task, or else the default for the
     /// role.
-    fn spec_of_worker(&mut self, key: AgentKey) -> Option<Arc<JobSpec>> {
+    fn worker_spec(&mut self, key: AgentKey) -> Option<Arc<JobSpec>> {
         let spec = self.journal.job.spec.as_ref()?;
-        let role = author_of(&self.journal.job, key.task_id).and_then(|name| self.roles.get(name));
-        let level = degradation_of(&self.journal.job, key.task_id);
+        let role = author_role(&self.journal.job, key.task_id).and_then(|name| self.roles.get(name));
+        let level = task_degradation(&self.journal.job, key.task_id);
         let default = || default_model(spec, role.map(|role| &*role.spec), level);
         let chosen =
             routed_model(&self.journal.job, key).filter(|_| !self.mutants.enabled().forgets_escalation);
@@ -160,8 +162,8 @@ impl<B: MutantConfig> Lead<B> {
     }
 
     /// Returns the model that an agent calls.
-    pub(crate) fn model_of(&mut self, agent: AgentKey) -> Option<ModelName> {
-        let spec = self.spec_of(agent)?;
+    pub(crate) fn agent_model(&mut self, agent: AgentKey) -> Option<ModelName> {
+        let spec = self.agent_spec(agent)?;
         Some(match agent.kind {
             AgentKind::Critic => spec.review.model.as_ref().unwrap_or(&spec.model).clone(),
             AgentKind::Worker | AgentKind::Planner => spec.model.clone(),
@@ -174,7 +176,7 @@ impl<B: MutantConfig> Lead<B> {
             return self.stop_cancelled_task(agent.task_id);
         }
         let task_id = agent.task_id;
-        if !self.crashes().handle_crash(agent) {
+        if !self.crash_handler().handle_crash(agent) {
             return;
         }
         let is_supervised = self.supervisor_of(task_id).is_some();
@@ -182,7 +184,7 @@ impl<B: MutantConfig> Lead<B> {
         if (is_supervised || self.is_supervised_by_parent_job(task_id)) && !self.has_open_write(task_id) {
             return self.fail_task(task_id, ReasonCode::Poison, detail.to_owned());
         }
-        match self.crashes().retry(cx, agent, detail) {
+        match self.crash_handler().retry(cx, agent, detail) {
             None if is_supervised => self.report_fault(task_id, ReasonCode::Poison, detail.to_owned()),
             None => {}
             Some(_) if self.has_failing_step(task_id) && !self.handles_failure(task_id) => {
@@ -212,7 +214,7 @@ impl<B: MutantConfig> Lead<B> {
         has_failed_again && !self.runs_model(task_id) && job.table().is_none()
     }
 
-    pub(crate) fn crashes(&mut self) -> CrashHandler<'_> {
+    pub(crate) fn crash_handler(&mut self) -> CrashHandler<'_> {
         CrashHandler {
             journal: &mut self.journal,
             phases: &mut self.phases,

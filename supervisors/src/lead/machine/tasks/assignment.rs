@@ -71,7 +71,7 @@ impl AgentTask {
 }
 
 /// Returns the ID of an agent's receipt. After an escalation, the new model's worker has a separate receipt.
-pub(crate) fn receipt_id_of(job: &JobState, key: AgentKey) -> ReceiptId {
+pub(crate) fn agent_receipt_id(job: &JobState, key: AgentKey) -> ReceiptId {
     match key.kind {
         AgentKind::Worker => worker_receipt_id(job, key.task_id),
         AgentKind::Critic | AgentKind::Planner => ReceiptId::derive(key.task_id, key.kind.as_str()),
@@ -90,7 +90,7 @@ pub(crate) fn receipt_state(job: &JobState, key: AgentKey) -> Option<&ReceiptSta
     if job.receipts.is_empty() {
         return None;
     }
-    job.receipts.get(&receipt_id_of(job, key))
+    job.receipts.get(&agent_receipt_id(job, key))
 }
 
 /// Returns the model chosen for a worker: its node's pinned model, else the one in its receipt, else the one that the
@@ -109,7 +109,7 @@ pub(crate) fn routed_model(job: &JobState, key: AgentKey) -> Option<&ModelName> 
 }
 
 /// Returns a task's degradation level.
-pub(crate) fn degradation_of(job: &JobState, task_id: TaskId) -> DegradationLevel {
+pub(crate) fn task_degradation(job: &JobState, task_id: TaskId) -> DegradationLevel {
     let task = job.tasks.get(&task_id);
     task.map_or(DegradationLevel::Usual, |task| task.level)
 }
@@ -149,7 +149,7 @@ pub(crate) fn verified_node(job: &JobState, index: usize) -> Option<usize> {
 }
 
 /// Returns the role whose work a task's agents produce or review.
-pub(crate) fn author_of(job: &JobState, task_id: TaskId) -> Option<&str> {
+pub(crate) fn author_role(job: &JobState, task_id: TaskId) -> Option<&str> {
     let (index, node) = job.node_of(task_id)?;
     if node.kind != NodeKind::Check {
         return node.role.as_deref();

@@ -211,7 +211,7 @@ impl<B: MutantConfig> Lead<B> {
             });
         }
         let counts_as_agent = self.journal.job.has_agent(task_id);
-        if counts_as_agent && self.journal.job.ledger.left(Dimension::Agents) == Some(0) {
+        if counts_as_agent && self.journal.job.ledger.remaining(Dimension::Agents) == Some(0) {
             self.pause_at_limit(Some((task_id, Amount::ZERO)), Dimension::Agents);
             return;
         }

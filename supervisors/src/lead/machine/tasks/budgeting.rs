@@ -101,7 +101,7 @@ impl<B: MutantConfig> Lead<B> {
         let next = StepId::derive(task_id, u32::try_from(taken).unwrap_or(u32::MAX));
         let stale = job
             .ledger
-            .outstanding()
+            .open_reservations()
             .filter(|(owner, step_id, _)| *owner == task_id && *step_id != next);
         for (_, step_id, _) in stale.collect::<Vec<_>>() {
             self.journal.emit(JobEvent::BudgetReleased { task_id, step_id });

@@ -10,7 +10,7 @@ use anthill_contracts::job::plan::PlanPatch;
 
 use super::phases::TaskPhase;
 use crate::lead::machine::messages::LeadAction;
-use crate::lead::machine::plan::parts::{PARTS_AUTHOR, tasks_of, with_subtasks};
+use crate::lead::machine::plan::parts::{PARTS_AUTHOR, node_tasks, with_subtasks};
 use crate::lead::machine::{Lead, MutantConfig};
 
 impl<B: MutantConfig> Lead<B> {
@@ -25,7 +25,7 @@ impl<B: MutantConfig> Lead<B> {
         if nodes.is_empty() {
             return;
         }
-        let tasks = tasks_of(job, &nodes);
+        let tasks = node_tasks(job, &nodes);
         let drop = nodes
             .iter()
             .filter_map(|index| Some(self.progress().plan_node(*index)?.id.clone()))
@@ -57,7 +57,7 @@ impl<B: MutantConfig> Lead<B> {
         let works = matches!(self.phases.get(task_id), Some(TaskPhase::Working(_)));
         works
             && ledger
-                .outstanding()
+                .open_reservations()
                 .any(|(owner, step_id, _)| owner == task_id && ledger.is_sent(step_id))
     }
 

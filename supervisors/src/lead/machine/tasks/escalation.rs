@@ -27,7 +27,7 @@ use anthill_contracts::job::step::{StepKind, StepPhase, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::store::TierOutcome;
 
-use super::assignment::{author_of, default_model, routed_model};
+use super::assignment::{author_role, default_model, routed_model};
 use super::subplan_budgets::agents_left;
 use crate::lead::machine::effects::history::forbids_retry;
 use crate::lead::machine::journal::buffer::JournalBuffer;
@@ -51,7 +51,7 @@ pub(crate) struct ModelEscalation<'a> {
 impl ModelEscalation<'_> {
     /// Escalates a task whose work was rejected for `reason`. Returns `false` if no model can take it over.
     pub(crate) fn escalate(&mut self, task_id: TaskId, reason: ReasonCode, detail: &str) -> bool {
-        let Some(escalation) = self.escalation(task_id, reason, detail) else {
+        let Some(escalation) = self.build_escalation(task_id, reason, detail) else {
             return false;
         };
         self.journal.release_task(task_id);
@@ -76,7 +76,7 @@ impl ModelEscalation<'_> {
         if worker.kind != AgentKind::Worker || routed_model(job, worker).is_some() {
             return None;
         }
-        let role = self.roles.get(author_of(job, worker.task_id)?)?;
+        let role = self.roles.get(author_role(job, worker.task_id)?)?;
         // The job's model list applies only to roles that call a model. A program is assumed to call one only
         // if its role names models.
         let has_list =
@@ -88,7 +88,7 @@ impl ModelEscalation<'_> {
     /// Whether a worker must be denied further steps, because its task's last steps are reserved for the next model.
     pub(crate) fn withholds_steps(&self, from: AgentKey) -> bool {
         let job = &self.journal.job;
-        let left = job.ledger.task_left(from.task_id, Dimension::Steps);
+        let left = job.ledger.task_remaining(from.task_id, Dimension::Steps);
         let own = job.tasks.get(&from.task_id).map_or(0, TaskState::steps_of_model);
         let are_last = left.is_some_and(|left| left <= STEPS_FOR_NEXT_MODEL) && own >= STEPS_FOR_NEXT_MODEL;
         if from.kind != AgentKind::Worker || !are_last {
@@ -117,7 +117,7 @@ impl ModelEscalation<'_> {
         }
     }
 
-    fn escalation(&self, task_id: TaskId, reason: ReasonCode, detail: &str) -> Option<Escalation> {
+    fn build_escalation(&self, task_id: TaskId, reason: ReasonCode, detail: &str) -> Option<Escalation> {
         let is_refused = reason.judges_work() || reason == ReasonCode::Stalled;
         if !is_refused && !self.mutants.escalates_on_any_failure {
             return None;
@@ -149,7 +149,7 @@ impl ModelEscalation<'_> {
         if is_pinned || task.level.min(self.journal.degradation) >= DegradationLevel::SmallModels {
             return None;
         }
-        let role: &ReadyRole = self.roles.get(author_of(job, task_id)?)?;
+        let role: &ReadyRole = self.roles.get(author_role(job, task_id)?)?;
         let worker = AgentKey {
             task_id,
             attempt: task.attempt,
@@ -165,7 +165,7 @@ impl ModelEscalation<'_> {
         // `agents_left` still counts the agent that just failed, so a second one must be left.
         let has_agent = agents_left(job, task_id).is_none_or(|left| left > 1);
         // The next model needs at least one step.
-        let has_step = job.ledger.task_left(task_id, Dimension::Steps) != Some(0);
+        let has_step = job.ledger.task_remaining(task_id, Dimension::Steps) != Some(0);
         let may_retry = !forbids_retry(job, task_id);
         (has_asked && has_agent && has_step && may_retry).then_some((role, [from, to]))
     }

@@ -313,7 +313,7 @@ impl<B: MutantConfig> Lead<B> {
             .node_of(task_id)
             .is_some_and(|(_, node)| node.budget.steps.is_none());
         let is_at_limit = failure.reason == ReasonCode::BudgetExhausted(Dimension::Steps)
-            && job.ledger.task_left(task_id, Dimension::Steps) == Some(0);
+            && job.ledger.task_remaining(task_id, Dimension::Steps) == Some(0);
         match job
             .steps_per_task_max()
             .filter(|_| is_of_worker && has_default && is_at_limit)

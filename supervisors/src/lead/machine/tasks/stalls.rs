@@ -45,7 +45,7 @@ impl StallHandler<'_> {
         let may_go_on = lost < attempts_max(job)
             && !forbids_retry(job, task_id)
             && agents_left(job, task_id).is_none_or(|left| left > 1)
-            && job.ledger.task_left(task_id, Dimension::Steps) != Some(0);
+            && job.ledger.task_remaining(task_id, Dimension::Steps) != Some(0);
         if !is_stalled || !may_go_on {
             return false;
         }

@@ -50,7 +50,7 @@ impl SubplanBudgets<'_> {
             .filter(|agent| !waits(agent))
             .map(|agent| agent.task_id)
             .collect();
-        self.job.ledger.outstanding().any(|(task_id, _, amount)| {
+        self.job.ledger.open_reservations().any(|(task_id, _, amount)| {
             amount.get(dimension) > 0
                 && (working.contains(&task_id) || JobId::from_bytes(*task_id.as_bytes()).is_child())
         })
@@ -62,7 +62,7 @@ impl SubplanBudgets<'_> {
         let ledger = &self.job.ledger;
         let held = ledger.reserved_for(wanted.step_id);
         wanted.amount.fit(wanted.floor, |dimension| {
-            let of_task = ledger.task_left(from.task_id, dimension);
+            let of_task = ledger.task_remaining(from.task_id, dimension);
             let place = self.job.plan.as_ref().zip(self.job.node_of(from.task_id));
             let subplans = place
                 .into_iter()
@@ -82,7 +82,7 @@ impl SubplanBudgets<'_> {
     pub(crate) fn fit_job(&self, wanted: Reservation) -> Amount {
         let ledger = &self.job.ledger;
         let held = ledger.reserved_for(wanted.step_id);
-        let left = |dimension| Some(ledger.left(dimension)? + held.get(dimension));
+        let left = |dimension| Some(ledger.remaining(dimension)? + held.get(dimension));
         wanted.amount.fit(wanted.floor, left)
     }
 
@@ -147,7 +147,7 @@ impl SubplanBudgets<'_> {
             let mut agents = self.phases.agents();
             agents.any(|agent| agent.task_id == *task_id && !waits(&agent))
         };
-        let held = self.job.ledger.outstanding();
+        let held = self.job.ledger.open_reservations();
         let held = held.filter(|(task_id, ..)| belongs(task_id) && works(task_id));
         (
             spent.sum(),

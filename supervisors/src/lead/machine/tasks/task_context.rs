@@ -23,7 +23,9 @@ use anthill_contracts::ports::model::Price;
 use anthill_contracts::ports::tool::ToolSpec;
 use anthill_contracts::trace::JobTrace;
 
-use super::assignment::{author_of, coverage, input_digests, receipt_state, verified_node, verified_subject};
+use super::assignment::{
+    author_role, coverage, input_digests, receipt_state, verified_node, verified_subject,
+};
 use super::escalation::rejected_work;
 use super::stalls::stall_notes;
 use crate::lead::budgeted_job::BudgetedJob;
@@ -34,7 +36,7 @@ use crate::lead::machine::inputs::node_inputs::{
 use crate::lead::machine::mutants::LeadMutants;
 use crate::lead::machine::plan::invalidation::unread_reason_text;
 use crate::lead::machine::plan::lookup::{MemoLookup, PartialResult};
-use crate::lead::machine::plan::parts::{ensemble_of, peers};
+use crate::lead::machine::plan::parts::{owning_ensemble, peers};
 use crate::lead::machine::plan::plan_progress::PlanProgress;
 use crate::lead::machine::plan::planning::{PlanProposal, PlanRequest};
 use crate::lead::machine::teams::changes::{self, ArtifactOwners, outputs_for};
@@ -65,7 +67,7 @@ pub(crate) struct TaskContext<'a> {
 impl<'a> TaskContext<'a> {
     /// Returns how many times a task's work may be revised: its role's limit, or else the job's.
     pub(crate) fn rounds_max(&self, task_id: TaskId) -> u32 {
-        let role = author_of(self.job, task_id).and_then(|name| self.roles.get(name));
+        let role = author_role(self.job, task_id).and_then(|name| self.roles.get(name));
         let own = role.and_then(|role| role.spec.rounds);
         let of_job = self.job.spec.as_ref().map_or(0, |spec| spec.review.rounds);
         own.unwrap_or(of_job)
@@ -89,7 +91,7 @@ impl<'a> TaskContext<'a> {
                 .map(|_| self.progress.failures())
                 .unwrap_or_default(),
             plan: self.progress.current_plan(),
-            receipt: self.receipt_of(key),
+            receipt: self.agent_receipt(key),
             past: self.past_steps(key, task, |step| step.round == round),
         }
     }
@@ -127,7 +129,7 @@ impl<'a> TaskContext<'a> {
             } else {
                 coverage(self.job, Some(node))
             },
-            receipt: self.receipt_of(key),
+            receipt: self.agent_receipt(key),
             worker_check: task
                 .steps
                 .iter()
@@ -156,7 +158,7 @@ impl<'a> TaskContext<'a> {
         node: &Arc<PlanNode>,
     ) -> WorkerTask {
         let stalls = stall_notes(task, &spec.routing);
-        let owner = ensemble_of(self.job, node);
+        let owner = owning_ensemble(self.job, node);
         let mut inputs = input_digests(self.job, node);
         if self.mutants.forgets_input {
             inputs.pop();
@@ -200,7 +202,7 @@ impl<'a> TaskContext<'a> {
             effects: Vec::new(),
             writes: BTreeMap::new(),
             rejected_work: rejected_work(task).filter(|_| spec.routing.show_failed),
-            receipt: self.receipt_of(key),
+            receipt: self.agent_receipt(key),
             change: self
                 .owners
                 .get(&key.task_id)
@@ -213,13 +215,16 @@ impl<'a> TaskContext<'a> {
     /// Returns the outputs from which a node takes its arguments. Skipped nodes have none.
     fn argument_sources(&self, node: &PlanNode) -> BTreeMap<String, NodeOutput> {
         let made = node.takes_from().filter_map(|of| {
-            let OutputRef { body, is_text } = self.output_of(node, of).ok()?;
+            let OutputRef { body, is_text } = self.single_output(node, of).ok()?;
             Some((of.to_owned(), NodeOutput { body, is_text }))
         });
         made.collect()
     }
 
-    pub(crate) fn receipt_of(&self, key: AgentKey) -> Option<anthill_contracts::knowledge::signal::Receipt> {
+    pub(crate) fn agent_receipt(
+        &self,
+        key: AgentKey,
+    ) -> Option<anthill_contracts::knowledge::signal::Receipt> {
         receipt_state(self.job, key)?.receipt.as_deref().cloned()
     }
 
@@ -286,10 +291,10 @@ impl<'a> TaskContext<'a> {
         let node = Arc::clone(&plan.nodes[index]);
         let stands =
             |index: &usize| !self.progress.depends_on_outdated(*index) || self.mutants.shows_outdated;
-        let contract = self.contract_of(&node);
+        let contract = self.output_contract(&node);
         let alike = plan.nodes.iter().enumerate().filter(|(_, other)| {
             contract.is_some()
-                && self.contract_of(other) == contract
+                && self.output_contract(other) == contract
                 && other.kind != NodeKind::Map
                 && other.part.is_none()
         });
@@ -314,7 +319,7 @@ impl<'a> TaskContext<'a> {
     }
 
     /// Returns the contract of a node's output.
-    fn contract_of(&self, node: &PlanNode) -> Option<&'a str> {
+    fn output_contract(&self, node: &PlanNode) -> Option<&'a str> {
         let role = self
             .roles
             .get(node.role.as_ref().filter(|_| !node.keeps_all())?)?;
@@ -367,7 +372,7 @@ impl<'a> TaskContext<'a> {
             (_, when) => when.as_ref().map(|when| (when, &when.of)),
         };
         let condition =
-            condition.map(|(when, of)| Ok::<_, String>((self.output_of(node, of)?, when.clone())));
+            condition.map(|(when, of)| Ok::<_, String>((self.single_output(node, of)?, when.clone())));
         let plan = self.job.plan.as_ref();
         let list = match plan.map(|plan| plan.source_of(node)) {
             Some(ListSource::Output { of, at }) if node.kind == NodeKind::Map => {
@@ -375,7 +380,7 @@ impl<'a> TaskContext<'a> {
                     node: of.to_owned(),
                     pointer: at.to_owned(),
                 };
-                Some((self.output_of(node, of)?, place))
+                Some((self.single_output(node, of)?, place))
             }
             _ => None,
         };
@@ -383,14 +388,14 @@ impl<'a> TaskContext<'a> {
             node: index,
             condition: condition.transpose()?,
             list,
-            question: self.question_of(node),
+            question: self.question_draft(node),
             answers: None,
         };
         Ok(Some(reading).filter(|reading| reading.question.is_some() || reading.digests().next().is_some()))
     }
 
     /// Returns an `ask` node's question template, unless it is plain text with no outputs to show.
-    fn question_of(&self, node: &PlanNode) -> Option<QuestionDraft> {
+    fn question_draft(&self, node: &PlanNode) -> Option<QuestionDraft> {
         const OUTPUTS_MAX: usize = 1000;
         let template = node.instructions.clone().filter(|_| node.kind == NodeKind::Ask)?;
         let subjects = self
@@ -402,7 +407,7 @@ impl<'a> TaskContext<'a> {
                     .progress
                     .plan_node(index)
                     .filter(|maker| node.receives_output_of(maker))?;
-                let is_text = self.contract_of(maker) == Some(TEXT);
+                let is_text = self.output_contract(maker) == Some(TEXT);
                 let bodies = outputs_for(self.job, node, [index]).into_iter().take(OUTPUTS_MAX);
                 let outputs = bodies.map(|body| OutputRef { body, is_text }).collect();
                 // A subplan prefixes the IDs of its nodes.
@@ -426,20 +431,20 @@ impl<'a> TaskContext<'a> {
     }
 
     /// Returns the single output of the node `name`, as `node` receives it.
-    pub(crate) fn output_of(&self, node: &PlanNode, name: &str) -> Result<OutputRef, String> {
+    pub(crate) fn single_output(&self, node: &PlanNode, name: &str) -> Result<OutputRef, String> {
         let nothing = || format!("`{name}` produced no output");
         let index = self.job.node_index(name).ok_or_else(nothing)?;
         let made = outputs_for(self.job, node, [index]);
         let maker = self.progress.plan_node(index);
         Ok(OutputRef {
             body: made.first().copied().ok_or_else(nothing)?,
-            is_text: maker.and_then(|maker| self.contract_of(maker)) == Some(TEXT),
+            is_text: maker.and_then(|maker| self.output_contract(maker)) == Some(TEXT),
         })
     }
 
     /// Returns the items that a `map` node expands to, or `None` if the inputs must be listed first. A node whose
     /// condition was merely re-evaluated retains its previous items.
-    pub(crate) fn items_of(&self, index: usize, node: &PlanNode) -> Option<Vec<Arc<MapItem>>> {
+    pub(crate) fn map_items(&self, index: usize, node: &PlanNode) -> Option<Vec<Arc<MapItem>>> {
         let before = self.progress.existing_items(index);
         if !before.is_empty() {
             return Some(before);

@@ -20,17 +20,17 @@ use serde_json::json;
 use super::coordination::{shared_artifact, subscription_target};
 use super::relays::relay_callers;
 use crate::lead::machine::messages::LeadAction;
-use crate::lead::machine::plan::parts::{lineage, root_of};
+use crate::lead::machine::plan::parts::{lineage, root_task};
 use crate::lead::machine::{Lead, MutantConfig};
 
 /// Maximum number of shared artifacts per job.
 const SHARED_MAX: usize = 64;
 
-const REPEATED: &str = "An earlier attempt has already made this change, so it was not made again.";
+const REPEATED_NOTE: &str = "An earlier attempt has already made this change, so it was not made again.";
 
 /// Resolves `name` to the task whose output it refers to, or to `None` for a shared artifact.
 fn resolve_owner(job: &JobState, by: TaskId, name: &str) -> Result<Option<TaskId>, String> {
-    let root = job.node_of(root_of(job, by)).zip(job.plan.as_ref());
+    let root = job.node_of(root_task(job, by)).zip(job.plan.as_ref());
     let named = subscription_target(job, by, name, None)
         .ok()
         .and_then(|owner| Some((owner, job.node_of(owner)?.1)));
@@ -91,13 +91,13 @@ fn evaluate_call(
     let name = artifact.name;
     Ok(match call {
         LeadCall::AppendArtifact { text, list, .. } => (
-            Some(artifact.appended(text, list.as_deref())?),
+            Some(artifact.with_entry(text, list.as_deref())?),
             format!("Appended to `{name}`."),
         ),
         LeadCall::EditArtifact {
             version, old, new, ..
         } => (
-            Some(artifact.edited(*version, old, new)?),
+            Some(artifact.with_edit(*version, old, new)?),
             format!("`{name}` is now at version {}.", artifact.version + 1),
         ),
         LeadCall::ReadArtifact { offset, .. } if artifact.version > 0 || !artifact.text.is_empty() => {
@@ -165,7 +165,7 @@ impl<B: MutantConfig> Lead<B> {
             .filter(|_| is_change_present(artifact, call))
             .map(|position| WaitRequest::EarlierChange { key, position });
         let (changed, text) = match earlier {
-            Some(_) => (None, REPEATED.to_owned()),
+            Some(_) => (None, REPEATED_NOTE.to_owned()),
             None => evaluate_call(job, artifact, call)?,
         };
         if let Some(changed) = changed {

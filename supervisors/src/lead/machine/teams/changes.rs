@@ -20,7 +20,7 @@ use anthill_contracts::job::shape::NodePurpose;
 use anthill_contracts::job::state::{JobState, TaskState};
 use anthill_contracts::job::task::TaskStatus;
 
-use crate::lead::machine::plan::parts::root_of;
+use crate::lead::machine::plan::parts::root_task;
 
 /// Maps each task that proposes a change to the task that owns the artifact, or to `None` if there is no unique owner.
 pub(crate) type ArtifactOwners = BTreeMap<TaskId, Option<TaskId>>;
@@ -34,7 +34,7 @@ pub(crate) fn artifact_owners(
 ) -> ArtifactOwners {
     let node = job.plan.as_ref().and_then(|plan| plan.nodes.get(index));
     let role = node
-        .filter(|node| proposes(roles, node))
+        .filter(|node| proposes_changes(roles, node))
         .and_then(|node| node.role.as_ref());
     role.map(|role| owners_for(job, roles, role, tasks))
         .unwrap_or_default()
@@ -61,7 +61,7 @@ pub(crate) fn newest_for_subtask(
 fn owners_for(job: &JobState, roles: &Roles, role: &str, tasks: &[TaskId]) -> ArtifactOwners {
     let node = tasks
         .first()
-        .and_then(|task_id| job.node_of(root_of(job, *task_id)));
+        .and_then(|task_id| job.node_of(root_task(job, *task_id)));
     let maker = job
         .plan
         .as_ref()
@@ -71,7 +71,7 @@ fn owners_for(job: &JobState, roles: &Roles, role: &str, tasks: &[TaskId]) -> Ar
     // A map task's output is matched to the tasks whose item has the same name. Any other output is shared by all
     // tasks.
     let name_of = |task_id: &TaskId| {
-        let item = job.tasks.get(&root_of(job, *task_id))?.item.as_ref()?;
+        let item = job.tasks.get(&root_task(job, *task_id))?.item.as_ref()?;
         is_map.then(|| item.name())
     };
     let made = maker.and_then(|maker| job.nodes.get(job.node_index(&maker.id)?));
@@ -89,7 +89,7 @@ fn owners_for(job: &JobState, roles: &Roles, role: &str, tasks: &[TaskId]) -> Ar
         .collect()
 }
 
-fn proposes(roles: &Roles, node: &PlanNode) -> bool {
+fn proposes_changes(roles: &Roles, node: &PlanNode) -> bool {
     let role = node.role.as_ref().and_then(|name| roles.get(name));
     role.is_some_and(|role| role.spec.proposes)
 }
@@ -160,7 +160,7 @@ fn version_after(job: &JobState, nodes: &BTreeSet<&str>, owner: &TaskState) -> O
         let by = version
             .change
             .as_ref()
-            .and_then(|change| job.node_of(root_of(job, change.by)));
+            .and_then(|change| job.node_of(root_task(job, change.by)));
         by.is_some_and(|(_, node)| nodes.contains(node.id.as_str()))
     };
     let changed = owner.current_versions().iter().rfind(is_theirs);

@@ -18,7 +18,7 @@ use anthill_contracts::job::plan::{Plan, PlanNode};
 use anthill_contracts::job::prompts::TaskWarning;
 use anthill_contracts::job::provenance::{ForkPoint, Provenance};
 use anthill_contracts::job::shape::NodePurpose;
-use anthill_contracts::job::spec::{JobSpec, Omission, Shape};
+use anthill_contracts::job::spec::{JobSpec, OmittedFlag, Shape};
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::job::wait::{DELEGATE, WaitRequest};
@@ -31,7 +31,7 @@ use crate::lead::machine::effects::inheritance::Inheritance;
 use crate::lead::machine::inputs::batches;
 use crate::lead::machine::lifecycle::StopMode;
 use crate::lead::machine::plan::parts::{PARTS_AUTHOR, lineage};
-use crate::lead::machine::tasks::assignment::author_of;
+use crate::lead::machine::tasks::assignment::author_role;
 
 /// The desired state of one run of a child job.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -127,11 +127,11 @@ impl ChildReport {
             after: order.after,
             seq,
             node: None,
-            usage: usage_of(child),
+            usage: child_usage(child),
             warnings: child.task_warnings().collect(),
             calls: calls.collect(),
             open_tasks: open.map(|(task_id, _)| *task_id).collect(),
-            stop: (!order.is_run_open(seq, child.status, child.reason)).then(|| stop_of(child, is_recent)),
+            stop: (!order.is_run_open(seq, child.status, child.reason)).then(|| child_stop(child, is_recent)),
         }
     }
 
@@ -141,7 +141,7 @@ impl ChildReport {
     }
 }
 
-fn usage_of(child: &BudgetedJob) -> ChildUsage {
+fn child_usage(child: &BudgetedJob) -> ChildUsage {
     let mut failed_tools = BTreeMap::new();
     // A relay task reports its own failures.
     for step in child.tasks.values().flat_map(|task| &task.steps).filter(
@@ -194,7 +194,7 @@ pub(crate) fn parent_pause_blocker() -> Blocker {
     Blocker::Other("its parent job has paused".to_owned())
 }
 
-fn stop_of(child: &BudgetedJob, is_recent: bool) -> ChildStop {
+fn child_stop(child: &BudgetedJob, is_recent: bool) -> ChildStop {
     let detail = child.detail.clone();
     match (child.status, child.reason.unwrap_or(ReasonCode::Defect)) {
         (JobStatus::Succeeded, _) => {
@@ -254,14 +254,14 @@ pub(crate) fn initial_child_events(
         trace: Some(JobTrace::new(job.job_id, spec.trace.as_ref()).task(task_id, task.base().times)),
         ..spec.clone()
     };
-    spec.work.omits_steps = Omission::default();
-    spec.work.omits_answer_limit = Omission::default();
+    spec.work.omits_steps = OmittedFlag::default();
+    spec.work.omits_answer_limit = OmittedFlag::default();
     if job.has_batches() {
         batches::narrow_to_batch(&mut spec, job, task_id)?;
     }
     let above = lineage(job, task_id)
         .skip(1)
-        .filter_map(|above| author_of(job, above).map(str::to_owned));
+        .filter_map(|above| author_role(job, above).map(str::to_owned));
     let forked = inheritance
         .tasks
         .get(&task_id)
@@ -289,7 +289,7 @@ pub(crate) fn initial_child_events(
             author: PARTS_AUTHOR.to_owned(),
         },
     ];
-    events.extend(job.prompts.event());
+    events.extend(job.prompts.to_event());
     events.extend(job.rows.first_pass.as_ref().map(|_| JobEvent::RowsRetried {
         model: Some(current.model.clone()),
     }));

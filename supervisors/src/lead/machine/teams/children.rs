@@ -104,7 +104,7 @@ impl<B: MutantConfig> Lead<B> {
             match self.journal.job.children.deadline(task_id) {
                 Some(at) if at > cx.now => self.arm_expiry(at),
                 Some(_) => {
-                    self.change_child(task_id, |child| child.phase = ChildPhase::Paused(Vec::new()));
+                    self.update_child(task_id, |child| child.phase = ChildPhase::Paused(Vec::new()));
                     self.wake(task_id);
                 }
                 None => {}
@@ -159,7 +159,7 @@ impl<B: MutantConfig> Lead<B> {
             .unwrap_or_default();
         let lacks = |dimension: &Dimension| {
             job.ledger
-                .left(*dimension)
+                .remaining(*dimension)
                 .is_some_and(|left| left < need.plus(start).get(*dimension))
         };
         if let Some(dimension) = Dimension::ALL.into_iter().find(lacks) {
@@ -174,7 +174,7 @@ impl<B: MutantConfig> Lead<B> {
         Some(Amount::from_fn(|dimension| {
             let left = job
                 .ledger
-                .left(dimension)
+                .remaining(dimension)
                 .filter(|_| dimension != Dimension::Wall);
             let left = left.unwrap_or(0).saturating_sub(start.get(dimension));
             (left / shares)
@@ -239,7 +239,7 @@ impl<B: MutantConfig> Lead<B> {
                 if cost.steps > 0 {
                     self.children.min_grants.remove(&task_id);
                 }
-                self.change_child(task_id, |child| {
+                self.update_child(task_id, |child| {
                     child.phase = ChildPhase::Running(grant.minus(cost));
                     child.usage.spent = child.usage.spent.plus(cost);
                     child.usage.rows = rows;
@@ -248,7 +248,7 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    fn change_child(&mut self, task_id: TaskId, change: impl FnOnce(&mut Child)) {
+    fn update_child(&mut self, task_id: TaskId, change: impl FnOnce(&mut Child)) {
         let before = &self.journal.job.children.of[&task_id];
         let mut child = Arc::clone(before);
         change(Arc::make_mut(&mut child));
@@ -328,7 +328,7 @@ impl<B: MutantConfig> Lead<B> {
                 ..Amount::ZERO
             });
             BudgetLimits::from_fn(|dimension| {
-                let left = job.ledger.left(dimension)?;
+                let left = job.ledger.remaining(dimension)?;
                 Some(if dimension == Dimension::Wall {
                     left.saturating_sub(cx.run_ms).max(1)
                 } else {
@@ -379,7 +379,7 @@ impl<B: MutantConfig> Lead<B> {
         };
         let node = report.node.clone().unwrap_or_else(|| before.node.clone());
         let Some(stop) = report.stop.take() else {
-            self.change_child(task_id, |child| {
+            self.update_child(task_id, |child| {
                 child.node = node;
                 child.usage.subtasks = report.usage.subtasks;
             });

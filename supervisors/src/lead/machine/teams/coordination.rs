@@ -15,9 +15,9 @@ use anthill_contracts::ports::clock::Timestamp;
 use serde_json::{Value, json};
 
 use crate::lead::machine::mutants::LeadMutants;
-use crate::lead::machine::plan::parts::producer_of;
+use crate::lead::machine::plan::parts::producer_task;
 
-fn granted(result: &Value, held_until: Option<Timestamp>) -> WaitOutcome {
+fn granted_outcome(result: &Value, held_until: Option<Timestamp>) -> WaitOutcome {
     WaitOutcome {
         is_granted: true,
         text: result.to_string(),
@@ -26,7 +26,7 @@ fn granted(result: &Value, held_until: Option<Timestamp>) -> WaitOutcome {
     }
 }
 
-fn denied(text: String) -> WaitOutcome {
+fn denied_outcome(text: String) -> WaitOutcome {
     WaitOutcome {
         text,
         ..WaitOutcome::default()
@@ -34,7 +34,7 @@ fn denied(text: String) -> WaitOutcome {
 }
 
 /// Returns the outcome of a waiting call, or `None` if it must keep waiting.
-pub(crate) fn outcome(
+pub(crate) fn wait_outcome(
     job: &JobState,
     roles: &Roles,
     wait: &Wait,
@@ -51,28 +51,28 @@ pub(crate) fn outcome(
     let timed_out = |what: &dyn Fn() -> String| {
         wait.until
             .filter(|until| *until <= now)
-            .map(|_| denied(format!("timed out: {}", what())))
+            .map(|_| denied_outcome(format!("timed out: {}", what())))
     };
     match (&wait.wanted, other) {
-        (WaitRequest::Lock { hold_ms, .. }, None) => Some(granted(
+        (WaitRequest::Lock { hold_ms, .. }, None) => Some(granted_outcome(
             &json!({ "locked": true, "token": token }),
             after(hold_ms),
         )),
         (WaitRequest::Lock { .. }, Some(other)) => {
-            timed_out(&|| format!("`{}` holds the lock", name_of(job, other.task_id)))
+            timed_out(&|| format!("`{}` holds the lock", display_name(job, other.task_id)))
         }
         (WaitRequest::Unlock { .. }, None) if grant.is_some() => {
-            Some(granted(&json!({ "locked": false }), Some(Timestamp(0))))
+            Some(granted_outcome(&json!({ "locked": false }), Some(Timestamp(0))))
         }
-        (WaitRequest::Unlock { .. }, _) => {
-            Some(denied("you do not hold the lock; it may have expired".to_owned()))
-        }
-        (WaitRequest::Leader { hold_ms, .. }, None) => Some(granted(
-            &json!({ "is_leader": true, "leader": name_of(job, wait.task_id), "token": token }),
+        (WaitRequest::Unlock { .. }, _) => Some(denied_outcome(
+            "you do not hold the lock; it may have expired".to_owned(),
+        )),
+        (WaitRequest::Leader { hold_ms, .. }, None) => Some(granted_outcome(
+            &json!({ "is_leader": true, "leader": display_name(job, wait.task_id), "token": token }),
             after(hold_ms),
         )),
-        (WaitRequest::Leader { .. }, Some(other)) => Some(granted(
-            &json!({ "is_leader": false, "leader": name_of(job, other.task_id), "token": other.token }),
+        (WaitRequest::Leader { .. }, Some(other)) => Some(granted_outcome(
+            &json!({ "is_leader": false, "leader": display_name(job, other.task_id), "token": other.token }),
             None,
         )),
         (WaitRequest::Barrier { parties, .. }, _) => {
@@ -109,7 +109,7 @@ pub(crate) fn pass_barrier(tasks: Vec<TaskId>) -> impl Iterator<Item = (TaskId, 
     (1_u32..).zip(tasks).map(|(arrival, task_id)| {
         (
             task_id,
-            granted(&json!({ "passed": true, "arrival": arrival }), None),
+            granted_outcome(&json!({ "passed": true, "arrival": arrival }), None),
         )
     })
 }
@@ -129,13 +129,13 @@ fn tally_votes(ballots: &Ballots) -> Option<WaitOutcome> {
         .collect();
     let winner = best.first().filter(|_| best.len() == 1);
     (most > electorate / 2 || ballots.cast.len() >= electorate)
-        .then(|| granted(&json!({ "winner": winner, "votes": votes }), None))
+        .then(|| granted_outcome(&json!({ "winner": winner, "votes": votes }), None))
 }
 
 /// Returns a task's newest version if it is later than `after`, or a denial if there will never be one.
 fn newer_version(job: &JobState, roles: &Roles, of: TaskId, after: u32) -> Option<WaitOutcome> {
     let task = job.tasks.get(&of)?;
-    let name = name_of(job, of);
+    let name = display_name(job, of);
     let posted = task
         .versions
         .last()
@@ -144,7 +144,7 @@ fn newer_version(job: &JobState, roles: &Roles, of: TaskId, after: u32) -> Optio
         .or_else(|| Some((1, task.output?)))
         .filter(|(number, _)| *number > after)
     {
-        let maker = producer_of(job, of);
+        let maker = producer_task(job, of);
         let role = job
             .node_of(maker)
             .and_then(|(_, node)| roles.get(node.role.as_ref()?));
@@ -166,7 +166,7 @@ fn newer_version(job: &JobState, roles: &Roles, of: TaskId, after: u32) -> Optio
     let may_change = task.status == TaskStatus::Succeeded
         && roles.bundle().roles.values().any(|role| role.changes_artifacts());
     (task.status.is_terminal() && !may_change)
-        .then(|| denied(format!("`{name}` has ended, and has no newer version")))
+        .then(|| denied_outcome(format!("`{name}` has ended, and has no newer version")))
 }
 
 /// Resolves the task that a subscription refers to. Inside a subplan, that subplan's own nodes take precedence.
@@ -201,7 +201,7 @@ pub(crate) fn subscription_target(
 }
 
 /// Returns a task's name as shown to agents.
-fn name_of(job: &JobState, task_id: TaskId) -> String {
+fn display_name(job: &JobState, task_id: TaskId) -> String {
     let node = job.node_of(task_id).map_or("", |(_, node)| &node.id);
     let item = job.tasks.get(&task_id).and_then(|task| task.item.as_ref());
     item.map_or_else(|| node.to_owned(), |item| format!("{node}: {}", item.name()))

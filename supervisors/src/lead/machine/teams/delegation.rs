@@ -26,18 +26,18 @@ use super::coordination::{open_waits, timed_waits};
 use crate::lead::machine::effects::dispatch::PendingCall;
 use crate::lead::machine::effects::history::{forbids_retry, relayed_writes};
 use crate::lead::machine::plan::parts::{
-    PARTS_AUTHOR, calls_below, lineage, nodes_where, tasks_of, with_subtasks,
+    PARTS_AUTHOR, lineage, node_tasks, nodes_where, subtree_calls, with_subtasks,
 };
 use crate::lead::machine::{Lead, MutantConfig};
 
 /// Maximum number of subtasks per job.
 const SUBTASKS_MAX: usize = 1024;
 
-const OVERDUE: &str = "its deadline has passed";
+const OVERDUE_DETAIL: &str = "its deadline has passed";
 
 /// Whether a subtask may be restarted after this failure. One deadline covers all its restarts.
 pub(crate) fn is_restartable(reason: ReasonCode, detail: &str) -> bool {
-    detail != OVERDUE && reason != ReasonCode::Cancelled
+    detail != OVERDUE_DETAIL && reason != ReasonCode::Cancelled
 }
 
 impl<B: MutantConfig> Lead<B> {
@@ -228,8 +228,8 @@ impl<B: MutantConfig> Lead<B> {
         }
         let promised = job.waits.queued(&job.tasks).count() as u64;
         let of_job = [Dimension::Steps, Dimension::ToolCalls]
-            .map(|of| Some(job.ledger.left(of)?.saturating_sub(promised)));
-        let of_task = job.ledger.task_left(from.task_id, Dimension::Steps);
+            .map(|of| Some(job.ledger.remaining(of)?.saturating_sub(promised)));
+        let of_task = job.ledger.task_remaining(from.task_id, Dimension::Steps);
         let room = of_job
             .into_iter()
             .chain([of_task])
@@ -289,7 +289,10 @@ impl<B: MutantConfig> Lead<B> {
         let overdue =
             timed_waits(job).filter(|wait| wait.until.is_some_and(|until| until <= self.journal.now));
         let nodes = overdue.filter_map(|wait| job.node_index(wait.subtask()?));
-        for index in nodes.filter(|index| !self.is_writing(*index)).collect::<Vec<_>>() {
+        for index in nodes
+            .filter(|index| !self.has_unsettled_writes(*index))
+            .collect::<Vec<_>>()
+        {
             let job = &self.journal.job;
             let Some(task_id) = job.nodes[index]
                 .tasks
@@ -299,12 +302,12 @@ impl<B: MutantConfig> Lead<B> {
             else {
                 continue;
             };
-            self.cancel_parts(with_subtasks(job, vec![index]).split_off(1), 0, OVERDUE);
+            self.cancel_parts(with_subtasks(job, vec![index]).split_off(1), 0, OVERDUE_DETAIL);
             self.stop_cancelled_task(task_id);
             self.fail_task(
                 task_id,
                 ReasonCode::BudgetExhausted(Dimension::Wall),
-                OVERDUE.to_owned(),
+                OVERDUE_DETAIL.to_owned(),
             );
         }
     }
@@ -315,7 +318,7 @@ impl<B: MutantConfig> Lead<B> {
         let job = &self.journal.job;
         let task_id = *job.nodes[index].tasks.first()?;
         let task = job.tasks.get(&task_id).filter(|task| task.status.is_terminal())?;
-        let below = tasks_of(job, &with_subtasks(job, vec![index]));
+        let below = node_tasks(job, &with_subtasks(job, vec![index]));
         // The cost of a cancelled child job and the outcome of a write are known only once they have ended.
         if below.iter().any(|below| self.has_open_write(*below))
             || below.iter().any(|task_id| job.children.open.contains(task_id))
@@ -340,12 +343,12 @@ impl<B: MutantConfig> Lead<B> {
             );
             format!("Conclusion of the subtask `{name}` ({standing}{steps}):")
         } else {
-            let writes = match calls_below(job, task_id)
+            let writes = match subtree_calls(job, task_id)
                 .filter(|entry| entry.is_in_effect())
                 .count()
             {
                 0 if relayed_writes(job, task_id).next().is_some()
-                    || self.is_writing(index) && !self.roles.is_v1() =>
+                    || self.has_unsettled_writes(index) && !self.roles.is_v1() =>
                 {
                     "; writes may have taken effect".to_owned()
                 }
@@ -356,8 +359,10 @@ impl<B: MutantConfig> Lead<B> {
                 .strip_prefix("; ")
                 .map_or_else(String::new, |facts| format!(" ({facts})"));
             let cause = match task.detail.as_deref() {
-                Some(OVERDUE) if self.roles.is_v1() => "the plan goes on without it: its deadline has passed",
-                Some(detail) if detail.ends_with(OVERDUE) && !self.roles.is_v1() => {
+                Some(OVERDUE_DETAIL) if self.roles.is_v1() => {
+                    "the plan goes on without it: its deadline has passed"
+                }
+                Some(detail) if detail.ends_with(OVERDUE_DETAIL) && !self.roles.is_v1() => {
                     "its deadline has passed; without `wait_seconds`, a subtask has none"
                 }
                 detail => detail.unwrap_or("it was cancelled"),
@@ -373,12 +378,12 @@ impl<B: MutantConfig> Lead<B> {
         })
     }
 
-    pub(crate) fn is_writing(&self, index: usize) -> bool {
+    pub(crate) fn has_unsettled_writes(&self, index: usize) -> bool {
         let job = &self.journal.job;
         let mut calls = job.nodes[index]
             .tasks
             .iter()
-            .flat_map(|task_id| calls_below(job, *task_id));
+            .flat_map(|task_id| subtree_calls(job, *task_id));
         calls.any(|entry| matches!(entry.state, CallState::Prepared | CallState::InDoubt))
     }
 
@@ -389,7 +394,7 @@ impl<B: MutantConfig> Lead<B> {
         let mut orphans = nodes_where(job, |node| {
             node.parent().is_some() && !node.is_relay() && !awaited.contains(node.id.as_str())
         });
-        orphans.retain(|index| !job.nodes[*index].is_complete() && !self.is_writing(*index));
+        orphans.retain(|index| !job.nodes[*index].is_complete() && !self.has_unsettled_writes(*index));
         self.cancel_parts(orphans, 0, "the task that delegated it no longer waits for it");
     }
 

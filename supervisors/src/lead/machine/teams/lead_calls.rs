@@ -305,7 +305,7 @@ impl<B: MutantConfig> Lead<B> {
         let timeout = first.and_then(|wait| {
             Some((
                 wait.task_id,
-                coordination::outcome(job, &self.roles, wait, due, self.mutants.enabled())?,
+                coordination::wait_outcome(job, &self.roles, wait, due, self.mutants.enabled())?,
             ))
         });
         if let Some((task_id, mut outcome)) = timeout.filter(|(_, outcome)| !outcome.is_granted) {
@@ -372,7 +372,7 @@ impl<B: MutantConfig> Lead<B> {
             let planted = self.mutants.enabled();
             let outcome = match &wait.wanted {
                 WaitRequest::Subtask { node } => self.subtask_outcome(node),
-                _ => coordination::outcome(job, &self.roles, wait, now, planted),
+                _ => coordination::wait_outcome(job, &self.roles, wait, now, planted),
             };
             if let Some(outcome) = outcome {
                 self.end_wait(wait.task_id, outcome);

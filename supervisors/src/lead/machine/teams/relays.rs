@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use anthill_actors::agent::{AgentCommand, AgentKind};
 use anthill_contracts::id::TaskId;
-use anthill_contracts::job::call::excessive_nesting;
+use anthill_contracts::job::call::nesting_error;
 use anthill_contracts::job::child::RelayedCall;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::{NodeKind, PlanNode};
@@ -130,7 +130,7 @@ impl<B: MutantConfig> Lead<B> {
             if job.relayed_step(relay).is_some() {
                 self.stop_cancelled_task(relay);
                 self.complete_task(relay, None);
-            } else if let Some(node) = task.node.filter(|node| !self.is_writing(*node)) {
+            } else if let Some(node) = task.node.filter(|node| !self.has_unsettled_writes(*node)) {
                 self.cancel_parts(vec![node], 0, "its caller has ended");
             }
         }
@@ -169,7 +169,7 @@ impl<B: MutantConfig> Lead<B> {
         let PendingCall { from, intent, .. } = *call;
         let is_own = call.tool.is_none() && [DELEGATE, EXPAND].contains(&intent.call.tool.as_str());
         let args = &intent.call.args;
-        let has_arguments = (args.is_object() || args.is_null()) && excessive_nesting(args).is_none();
+        let has_arguments = (args.is_object() || args.is_null()) && nesting_error(args).is_none();
         if !self.journal.job.job_id.is_child()
             || is_own
             || !has_arguments
@@ -201,7 +201,7 @@ impl<B: MutantConfig> Lead<B> {
                 .map(|above| (above, self.run_start(above)))
                 .collect(),
             until: deadlines.filter_map(|wait| wait.until).min(),
-            is_served: self.is_served(from.task_id),
+            is_served: self.needs_exact_replay(from.task_id),
         };
         self.record_wait(from.task_id, intent, WaitRequest::Parent(Arc::new(relayed)), None);
         self.idle_since = None;

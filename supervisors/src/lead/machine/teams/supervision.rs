@@ -19,7 +19,7 @@ use super::coordination::open_waits;
 use super::restart_group::RestartGroup;
 use crate::lead::machine::effects::history::{forbids_retry, relayed_writes};
 use crate::lead::machine::lifecycle::{LeadState, StopMode};
-use crate::lead::machine::plan::parts::{calls_below, is_unsettled, lineage};
+use crate::lead::machine::plan::parts::{is_unsettled, lineage, subtree_calls};
 use crate::lead::machine::tasks::crashes::BACKOFF_MS_MAX;
 use crate::lead::machine::tasks::phases::TaskPhase;
 use crate::lead::machine::{Lead, LeadAction, MutantConfig};
@@ -59,14 +59,14 @@ pub(crate) struct SupervisionState {
 
 impl<B: MutantConfig> Lead<B> {
     /// Returns the supervision settings of a task's role, if it has any.
-    pub(crate) fn supervision_by(&self, task_id: TaskId) -> Option<Supervision> {
+    pub(crate) fn supervision_settings(&self, task_id: TaskId) -> Option<Supervision> {
         self.roles.bundle().supervision(&self.role_of(task_id)?.name)
     }
 
     /// Returns a member's supervising task and its settings, if that task's role has `supervise`.
     pub(crate) fn supervisor_of(&self, member: TaskId) -> Option<(TaskId, Supervision)> {
         let parent = self.journal.job.parent_of(member)?;
-        let supervision = self.supervision_by(parent)?;
+        let supervision = self.supervision_settings(parent)?;
         (self.is_awaited(member) && self.state != LeadState::Closing(StopMode::Cancel))
             .then_some((parent, supervision))
     }
@@ -134,7 +134,7 @@ impl<B: MutantConfig> Lead<B> {
             .filter_map(|fault| job.parent_of(fault.member));
         parents.any(|parent| {
             lineage(job, task_id).any(|above| above == parent)
-                && calls_below(job, parent).any(|entry| entry.state == CallState::Prepared)
+                && subtree_calls(job, parent).any(|entry| entry.state == CallState::Prepared)
         })
     }
 
@@ -195,7 +195,7 @@ impl<B: MutantConfig> Lead<B> {
         self.supervisors.teams.insert(parent, group);
         let beside = format!(
             "`{}` failed, and the strategy is {}",
-            self.name_of(fault.member),
+            self.node_name(fault.member),
             supervision.strategy.as_str()
         );
         for member in members {
@@ -246,7 +246,7 @@ impl<B: MutantConfig> Lead<B> {
         self.record_failure(fault.member, fault.reason, fault.detail.clone());
         let detail = format!(
             "its member `{}` failed, and {why}: {}",
-            self.name_of(fault.member),
+            self.node_name(fault.member),
             fault.detail
         );
         self.stop_cancelled_task(parent);
@@ -275,7 +275,7 @@ impl<B: MutantConfig> Lead<B> {
             matches!(wait.wanted, WaitRequest::Parent(_))
                 && lineage(job, wait.task_id).any(|above| above == member)
         });
-        calls_below(job, member).any(is_unsettled)
+        subtree_calls(job, member).any(is_unsettled)
             || awaits_parent && relayed_writes(job, member).next().is_some()
     }
 
@@ -288,10 +288,10 @@ impl<B: MutantConfig> Lead<B> {
         } else {
             "below a plan node with its own budget"
         };
-        Some(format!("`{}` cannot start over {why}", self.name_of(member)))
+        Some(format!("`{}` cannot start over {why}", self.node_name(member)))
     }
 
-    fn name_of(&self, task_id: TaskId) -> &str {
+    fn node_name(&self, task_id: TaskId) -> &str {
         self.journal.job.node_of(task_id).map_or("", |(_, node)| &node.id)
     }
 

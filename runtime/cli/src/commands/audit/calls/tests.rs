@@ -33,7 +33,7 @@ fn formula_and_number_like_cells_are_escaped() {
     for text in [
         "=1+1", "+1", "-1", "@SUM(A1)", "\t1", "\r1", "  =1", "007", "1e5", "1-2",
     ] {
-        assert!(text_cell(text).starts_with('\''), "{text:?}");
+        assert!(escape_cell(text).starts_with('\''), "{text:?}");
     }
-    assert_eq!(text_cell("a=1\n\u{1b}"), "a=1\\n\\u001b");
+    assert_eq!(escape_cell("a=1\n\u{1b}"), "a=1\\n\\u001b");
 }

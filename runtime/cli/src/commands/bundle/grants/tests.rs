@@ -38,7 +38,7 @@ fn a_bundles_grants_are_listed() {
         ("tools/rates.toml", PAGE),
         ("tools/sum.toml", sum),
     ]);
-    let all = in_bundle(&bundle);
+    let all = collect_grants(&bundle);
     let expected = json!([
         {
             "to": "role finder", "env": ["CI"], "secrets": {"API_KEY": "env:SHOP_KEY"},
@@ -75,7 +75,7 @@ fn a_bundles_grants_are_listed() {
 fn the_secrets_of_a_probe_are_listed() {
     let probe = "secrets = { DB = \"env:DB\" }\nprobe = { program = [\"awk\"], settle = \"1s\" }\n";
     let tool = PAGE.replace("\"read\"", "\"probeable_write\"") + probe;
-    let all = in_bundle(&bundle(&[("tools/mail.toml", &tool)]));
+    let all = collect_grants(&bundle(&[("tools/mail.toml", &tool)]));
     let probe = all.iter().find(|given| given.to == "probe of mail");
     assert_eq!(
         probe.map(BundleGrant::describe_secrets).as_deref(),
@@ -86,12 +86,12 @@ fn the_secrets_of_a_probe_are_listed() {
 #[test]
 fn a_name_cannot_inject_a_row() {
     let sum = "description = \"Adds.\"\neffect = \"pure\"\nprogram = [\"awk\"]\nenv = [\"A\\nrole other\"]\n";
-    let all = in_bundle(&bundle(&[("roles/finder.md", ROLE), ("tools/sum.toml", sum)]));
+    let all = collect_grants(&bundle(&[("roles/finder.md", ROLE), ("tools/sum.toml", sum)]));
     assert_eq!(tables::render(&table(&all)).lines().count(), 1 + all.len());
 }
 
 #[test]
 fn a_bundle_without_grants_lists_nothing() {
     let role = "---\nanthill:\n  run: {program: [awk, find]}\n  output: text\n---\n";
-    assert_eq!(in_bundle(&bundle(&[("roles/finder.md", role)])), []);
+    assert_eq!(collect_grants(&bundle(&[("roles/finder.md", role)])), []);
 }

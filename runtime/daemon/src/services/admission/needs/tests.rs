@@ -60,7 +60,7 @@ fn node() -> (TempDir, DaemonAdmission) {
     let equipment = NodeResources::new(
         Arc::new(models.expect("valid")),
         Arc::new(store.expect("it opens")),
-        Arc::new(bundles::host(&path("data"))),
+        Arc::new(bundles::program_host(&path("data"))),
     );
     let intake = DaemonAdmission {
         serve: LiveConfig::new(serve),
@@ -171,7 +171,7 @@ fn a_draft_needs_only_its_read_tools_secrets() {
 fn met_needs_follow_the_current_configuration() {
     let (folder, intake) = node();
     let is_met = |need: &str| !intake.met([need.to_owned()].into()).is_empty();
-    let path = of_path(folder.path());
+    let path = for_path(folder.path());
     for (met, unmet) in [
         ("folder:docs@shop", "folder:gone@shop"),
         ("folder:own@web", "folder:own@shop"),

@@ -11,7 +11,7 @@ async fn a_long_round_is_polled_until_it_finishes() {
             time::sleep(OUTCOME_WAIT * 3 / 2).await;
             Ok(result)
         };
-        rounds.outcome((), asked, work).await
+        rounds.wait_for_outcome((), asked, work).await
     };
     assert_eq!(ask(None, "a").await, Ok(Err(1)));
     assert_eq!(ask(None, "b").await, Ok(Ok("a")), "no other one begins beside it");

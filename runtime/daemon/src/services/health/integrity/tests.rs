@@ -14,7 +14,7 @@ fn the_pause_grows_with_the_duration_of_the_last_check() {
             full: run,
             is_suspect,
         };
-        schedule.due(Duration::from_secs(now))
+        schedule.due_stage(Duration::from_secs(now))
     };
     let pages = Some(CheckStage::Pages);
     let full = Some(CheckStage::Contents);

@@ -11,7 +11,7 @@ async fn walk(wall: &TenantScope, mut query: CallAuditQuery) -> (Vec<AuditedCall
     let mut calls = Vec::new();
     let mut pages = 0;
     loop {
-        let CallAudit { rows, next } = page(wall, query.clone()).await.expect("a page");
+        let CallAudit { rows, next } = read_page(wall, query.clone()).await.expect("a page");
         calls.extend(rows);
         pages += 1;
         query.after = next;
@@ -74,6 +74,6 @@ async fn calls_are_selected_by_time_and_tool() {
         after: Some(format!("{}:0:{}", JobId::new(1, 1), u64::MAX)),
         ..CallAuditQuery::default()
     };
-    let problem = page(&wall, query).await.expect_err("no page ends there");
+    let problem = read_page(&wall, query).await.expect_err("no page ends there");
     assert_eq!(problem.code, &codes::REQUEST_INVALID);
 }

@@ -76,7 +76,7 @@ pub(super) fn fair_share(own: usize, all: usize, nodes: usize) -> usize {
 }
 
 /// Returns the hours since the Unix epoch. Every tenant budget period ends on the hour.
-pub(super) const fn hour(now: Timestamp) -> u64 {
+pub(super) const fn hours_since_epoch(now: Timestamp) -> u64 {
     now.0 / HOUR_MS
 }
 

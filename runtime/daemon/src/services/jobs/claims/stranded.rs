@@ -47,7 +47,11 @@ async fn check_round(
     let cluster = &inner.cluster;
     let mut deadlines = Deadlines::new();
     let now = inner.clock.now();
-    let is_any_due = cluster.polls().borrow().next_wake.is_some_and(|at| at <= now);
+    let is_any_due = cluster
+        .subscribe_to_polls()
+        .borrow()
+        .next_wake
+        .is_some_and(|at| at <= now);
     if !is_any_due || !cluster.is_leader() || !cluster.is_lease_valid() {
         return Ok(deadlines);
     }
@@ -78,7 +82,7 @@ async fn unmet_by_all_nodes<'a>(
     let mut lacking = BTreeSet::new();
     let mut candidates = BTreeMap::<_, Vec<_>>::new();
     for needs in sets {
-        if is_lacking(inner, needs).await? {
+        if lacks_resources(inner, needs).await? {
             lacking.insert(needs);
             let mut listed = without_markers(needs);
             listed.retain(|need| !need.starts_with("path:") && !need.starts_with("script:/"));
@@ -110,7 +114,7 @@ fn without_markers(needs: &Resources) -> Resources {
 }
 
 /// Whether a job needs something that neither this node nor any card offers. Always false while this node drains.
-async fn is_lacking(inner: &JobServiceInner, needs: &Resources) -> Result<bool, UserError> {
+async fn lacks_resources(inner: &JobServiceInner, needs: &Resources) -> Result<bool, UserError> {
     Ok(!inner.slots.is_closed()
         && !inner
             .needs_missing_in_cluster(&without_markers(needs))
@@ -125,7 +129,7 @@ async fn pause(inner: &JobServiceInner, listed: &Assignment) -> Result<(), UserE
     let _turn = inner.lock_job(job_id).await;
     if inner.node.is_leading(job_id)
         || !is_new(&inner.node.row(job_id).await?)
-        || !is_lacking(inner, &listed.needs).await?
+        || !lacks_resources(inner, &listed.needs).await?
     {
         return Ok(());
     }

@@ -75,7 +75,7 @@ impl ComparisonSummaryBuilder {
             .tasks
             .get(&task_id)
             .is_some_and(|task| task.model.is_some());
-        let role = self.role_of(task_id);
+        let role = self.task_role(task_id);
         let of = match step.phase {
             StepPhase::Work if is_routed => return,
             StepPhase::Work => role,
@@ -85,7 +85,7 @@ impl ComparisonSummaryBuilder {
     }
 
     fn apply_receipt(&mut self, task_id: TaskId, receipt: &Receipt) {
-        let role = self.role_of(task_id);
+        let role = self.task_role(task_id);
         let shown = receipt.exposures.iter().filter(|exposure| exposure.kept);
         for exposure in shown {
             let text = match &exposure.body {
@@ -99,7 +99,7 @@ impl ComparisonSummaryBuilder {
 
     /// Returns the hash of the documents that tasks were given. If agents found the documents through tools
     /// instead, returns the inputs' names.
-    fn inputs(&self) -> String {
+    fn describe_inputs(&self) -> String {
         let documents = self
             .state
             .tasks
@@ -115,7 +115,7 @@ impl ComparisonSummaryBuilder {
         names.collect::<Vec<_>>().join(", ")
     }
 
-    fn role_of(&self, task_id: TaskId) -> String {
+    fn task_role(&self, task_id: TaskId) -> String {
         match self.state.node_of(task_id) {
             Some((_, node)) => node.role.clone().unwrap_or_else(|| node.id.clone()),
             None => PLANNER.to_owned(),
@@ -129,7 +129,7 @@ impl ComparisonSummaryBuilder {
             sheet.insert((subject, part.map(str::to_owned)), pieces);
         };
         write(ComparisonAspect::Goal, None, vec![job.goal.clone()]);
-        write(ComparisonAspect::Inputs, None, vec![self.inputs()]);
+        write(ComparisonAspect::Inputs, None, vec![self.describe_inputs()]);
         let own = || "built-in".to_owned();
         let named = self.bundle().map(|named| String::from(named.clone()));
         write(ComparisonAspect::Bundle, None, vec![named.unwrap_or_else(own)]);
@@ -138,9 +138,9 @@ impl ComparisonSummaryBuilder {
             write(ComparisonAspect::Roles, Some(name), address.into_iter().collect());
         }
         for node in self.state.plan.iter().flat_map(Plan::iter) {
-            write(ComparisonAspect::Plan, Some(&node.id), fields_of(node));
+            write(ComparisonAspect::Plan, Some(&node.id), format_fields(node));
         }
-        for (role, models) in self.models() {
+        for (role, models) in self.describe_models() {
             write(ComparisonAspect::Models, Some(&role), models);
         }
         for (role, lessons) in &self.lessons {
@@ -154,7 +154,7 @@ impl ComparisonSummaryBuilder {
             let told = format!("{accepted} accepted, {refused} rejected");
             write(ComparisonAspect::Verdicts, Some(node), vec![told]);
         }
-        for (subject, told) in statistics(job) {
+        for (subject, told) in format_statistics(job) {
             write(subject, None, vec![told]);
         }
         sheet
@@ -162,10 +162,10 @@ impl ComparisonSummaryBuilder {
 
     /// Returns the models that each role used. A model that was chosen from a list comes with its counts of tasks and
     /// rejections.
-    fn models(&self) -> BTreeMap<String, Vec<String>> {
+    fn describe_models(&self) -> BTreeMap<String, Vec<String>> {
         let mut chosen: BTreeMap<String, BTreeMap<ModelName, [u64; 2]>> = BTreeMap::new();
         for (task_id, task) in self.state.tasks.iter().filter(|(_, task)| task.model.is_some()) {
-            let of_role = chosen.entry(self.role_of(*task_id)).or_default();
+            let of_role = chosen.entry(self.task_role(*task_id)).or_default();
             for tier in task.tiers() {
                 let [tasks, refused] = of_role.entry(tier.model).or_default();
                 *tasks += 1;
@@ -187,7 +187,7 @@ impl ComparisonSummaryBuilder {
 }
 
 /// Formats a job's outcome, cost, tokens, time and score.
-fn statistics(job: &JobRow) -> Vec<(ComparisonAspect, String)> {
+fn format_statistics(job: &JobRow) -> Vec<(ComparisonAspect, String)> {
     let reason = job
         .reason
         .map_or_else(String::new, |reason| format!(" ({reason})"));
@@ -214,7 +214,7 @@ fn statistics(job: &JobRow) -> Vec<(ComparisonAspect, String)> {
 }
 
 /// Formats the fields of a plan node, omitting its id and empty fields.
-fn fields_of(node: &PlanNode) -> Vec<String> {
+fn format_fields(node: &PlanNode) -> Vec<String> {
     let Ok(Value::Object(fields)) = serde_json::to_value(node) else {
         return Vec::new();
     };

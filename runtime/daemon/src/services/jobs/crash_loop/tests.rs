@@ -36,7 +36,7 @@ fn died(
     let mut end = power_fails;
     while let Some(group) = groups.pop_front() {
         let next = now + start.start_next_group(&groups);
-        start.add_resumed(group.iter().filter_map(mark_of).collect());
+        start.add_resumed(group.iter().filter_map(resume_mark).collect());
         let ends = group.iter().filter_map(|job| deadly.get(&job.job_id));
         end = ends.fold(end, |end, after| end.min(now + *after));
         if end < next {

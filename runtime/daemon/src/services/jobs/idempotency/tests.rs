@@ -36,7 +36,7 @@ fn the_request_hash_omits_default_values() {
     let asked = spec(json!({ "draft": false, "params": { "n": 0 }, "work": { "workers_max": 3 } }));
     let hashed = r#"{"goal":"Go.","name":"j","params":{"n":0},"plan":{"nodes":[{"id":"a","kind":"list"}]},"work":{"workers_max":3}}"#;
     let mut pruned = json!(asked);
-    drop_defaults(&mut pruned, &json!(defaults().expect("the defaults")));
+    drop_defaults(&mut pruned, &json!(default_spec().expect("the defaults")));
     assert_eq!(canonical_json(&pruned), hashed);
     assert_eq!(request_hash(&asked), Ok(Digest::of(hashed.as_bytes())));
 

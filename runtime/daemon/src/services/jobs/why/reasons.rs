@@ -14,7 +14,7 @@ use anthill_contracts::id::{ModelName, TenantId};
 use anthill_contracts::job::blocker::{Blocker, Shortfall};
 use anthill_contracts::job::explanation::{JobExplanation, Reason, ReasonKind};
 use anthill_contracts::job::plan::Plan;
-use anthill_contracts::job::state::PLANNING;
+use anthill_contracts::job::state::PLANNING_NODE;
 use anthill_contracts::job::step::{FAILED_TRIES, TASK_AT_STEP_LIMIT};
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::ports::clock::Timestamp;
@@ -252,7 +252,7 @@ impl WhyFacts {
             StartBlocker::TenantLimit(jobs) => (
                 format!(
                     "queued for a job slot: the tenant has reached its limit of {} at once",
-                    counted(*jobs as u64, "job")
+                    format_count(*jobs as u64, "job")
                 ),
                 speed_up_remedy(&format!("serve.tenants.{}.jobs_max", self.job.tenant)),
             ),
@@ -319,7 +319,7 @@ impl WhyFacts {
     }
 
     /// Returns the part of a pause's detail that names the provider's error.
-    fn failed_tries(&self) -> Option<String> {
+    fn provider_error_detail(&self) -> Option<String> {
         let detail = self.job.detail.as_deref()?;
         detail.find(FAILED_TRIES).map(|at| format!("; {}", &detail[at..]))
     }
@@ -332,7 +332,7 @@ impl WhyFacts {
             Some(reason) if waits_for_person(reason) => self.question_reasons(),
             Some(ReasonCode::BudgetExhausted(dimension)) => {
                 let spent = dimension.format_count(self.job.spent.get(dimension));
-                let tries = self.failed_tries();
+                let tries = self.provider_error_detail();
                 let first = if tries.is_some() {
                     "once the provider works again, "
                 } else {
@@ -426,7 +426,7 @@ impl WhyFacts {
                 remedy: Some(budget_remedy(shortfall)),
                 ..new_reason(
                     ReasonKind::TenantBudget,
-                    format!("{shortfall}{}", self.failed_tries().unwrap_or_default()),
+                    format!("{shortfall}{}", self.provider_error_detail().unwrap_or_default()),
                 )
             },
             Some(Blocker::Other(_)) | None => {
@@ -506,7 +506,7 @@ impl WhyFacts {
         let mut waiting = 0;
         let mut tell = |kind: ReasonKind, why: String, held: &[&InFlightRequest]| {
             waiting += held.len() as u64;
-            let count = counted(held.len() as u64, "request");
+            let count = format_count(held.len() as u64, "request");
             Reason {
                 since: held.iter().map(|request| request.since).min(),
                 ..new_reason(kind, format!("{why}; waiting: {count}"))
@@ -554,7 +554,7 @@ impl WhyFacts {
             SlotKind::Model(_) => "request",
             SlotKind::Callee(_) | SlotKind::Executor => "call",
         };
-        let at_most = |most: &usize| format!("at most {}", counted(*most as u64, noun));
+        let at_most = |most: &usize| format!("at most {}", format_count(*most as u64, noun));
         // The second value is the configuration key that sets the limit.
         let (limit, key) = match (&position.limit, target) {
             (BlockingLimit::Tenant(most), _) => (
@@ -589,7 +589,7 @@ impl WhyFacts {
             before => format!("the tenant has {before} ahead in the queue"),
         };
         let waited = u64::try_from(position.waited.as_millis()).unwrap_or(u64::MAX);
-        let count = counted(position.waiting, noun);
+        let count = format_count(position.waiting, noun);
         Reason {
             since: Some(Timestamp(self.now.0.saturating_sub(waited))),
             remedy: key.map(|key| speed_up_remedy(&key)),
@@ -607,8 +607,8 @@ impl WhyFacts {
         if ready == 0 || self.tasks.running < most {
             return None;
         }
-        let most = counted(most, "agent");
-        let count = counted(ready, "task");
+        let most = format_count(most, "agent");
+        let count = format_count(ready, "task");
         Some(Reason {
             remedy: Some("for future jobs, raise `work.workers_max` in the job file".to_owned()),
             ..new_reason(
@@ -627,7 +627,7 @@ impl WhyFacts {
             .tasks
             .longest_running
             .iter()
-            .find(|task| task.node == PLANNING);
+            .find(|task| task.node == PLANNING_NODE);
         if let Some(planner) = planner.filter(|_| !self.plan.nodes.is_empty()) {
             reasons.push(Reason {
                 since: attempt_started_at(planner),
@@ -814,7 +814,7 @@ fn worker_wait_reason(wait: &WorkerWait) -> Reason {
         )),
         ..new_reason(
             ReasonKind::Worker,
-            format!("{text}; waiting: {}", counted(wait.tasks, "task")),
+            format!("{text}; waiting: {}", format_count(wait.tasks, "task")),
         )
     }
 }
@@ -861,7 +861,7 @@ fn task_name(task: &TaskRow) -> String {
     format!("`{}`{item}{attempt}", task.node)
 }
 
-fn counted(number: u64, noun: &str) -> String {
+fn format_count(number: u64, noun: &str) -> String {
     let plural = if number == 1 { "" } else { "s" };
     format!("{number} {noun}{plural}")
 }

@@ -53,18 +53,22 @@ pub(super) fn check_audience(claims: &Value, config: &OidcConfig) -> Result<(), 
 /// many values does not count, because Entra's `userinfo` has no groups.
 pub(super) fn needs_userinfo(claims: &Value, config: &OidcConfig) -> bool {
     let mut needed = [&config.role_claim].into_iter().chain(&config.tenant_claim);
-    needed.any(|name| find(claims, name).is_none_or(Value::is_null) && !has_overage(claims, name))
+    needed.any(|name| find_claim(claims, name).is_none_or(Value::is_null) && !has_overage(claims, name))
 }
 
 /// Returns the caller that these claims describe.
-pub(super) fn caller(claims: &Value, provider: &str, config: &OidcConfig) -> Result<Caller, TokenRejection> {
+pub(super) fn caller_from_claims(
+    claims: &Value,
+    provider: &str,
+    config: &OidcConfig,
+) -> Result<Caller, TokenRejection> {
     let subject = claims["sub"].as_str().ok_or(TokenRejectionKind::Malformed)?;
     if is_unverified(claims, &config.role_claim) {
         let claim = describe(claims, &config.role_claim);
         return Err(TokenRejectionKind::Role
             .with_detail(format!("{claim}; the provider has not verified this address")));
     }
-    let groups = values(claims, &config.role_claim);
+    let groups = claim_values(claims, &config.role_claim);
     let domain = verified_domain(claims, &config.role_claim);
     let is_member = |key: &str| {
         if is_domain(key) {
@@ -90,7 +94,7 @@ pub(super) fn caller(claims: &Value, provider: &str, config: &OidcConfig) -> Res
             display.unwrap_or_default()
         ),
         role,
-        tenant: tenant_of(claims, config, role)
+        tenant: resolve_tenant(claims, config, role)
             .map_err(|detail| TokenRejectionKind::Tenant.with_detail(detail))?,
         is_owner: false,
         is_approver: role >= CallerRole::Viewer && config.approvers.iter().any(|key| is_member(key)),
@@ -99,7 +103,7 @@ pub(super) fn caller(claims: &Value, provider: &str, config: &OidcConfig) -> Res
 }
 
 /// Returns the caller's tenant, or `None` for all tenants.
-fn tenant_of(claims: &Value, config: &OidcConfig, role: CallerRole) -> Result<Option<TenantId>, String> {
+fn resolve_tenant(claims: &Value, config: &OidcConfig, role: CallerRole) -> Result<Option<TenantId>, String> {
     let Some(claim) = &config.tenant_claim else {
         return Ok(Some(config.tenant.clone().unwrap_or_default()));
     };
@@ -107,7 +111,7 @@ fn tenant_of(claims: &Value, config: &OidcConfig, role: CallerRole) -> Result<Op
     if is_unverified(claims, claim) {
         return Err(rejected("the provider has not verified this address"));
     }
-    let mut values = values(claims, claim);
+    let mut values = claim_values(claims, claim);
     let has_all = config.all_tenants.as_ref().is_some_and(|all| values.remove(all));
     let tenants: BTreeSet<TenantId> = if config.tenants.is_empty() {
         if values.len() + usize::from(has_all) > 1 {
@@ -160,7 +164,7 @@ fn mapped_tenants<'a>(value: &str, config: &'a OidcConfig) -> Vec<&'a TenantId> 
 /// Returns the name that is shown after the subject, if it adds anything.
 fn display_name(claims: &Value, subject: &str, config: &OidcConfig) -> Option<String> {
     let text = |claim: &str| {
-        let text = find(claims, claim)?.as_str()?.trim();
+        let text = find_claim(claims, claim)?.as_str()?.trim();
         (!text.is_empty() && !is_unverified(claims, claim)).then_some(text)
     };
     let is_opaque = !subject.contains('@') && subject.contains(|letter: char| letter.is_ascii_digit());
@@ -178,7 +182,7 @@ fn display_name(claims: &Value, subject: &str, config: &OidcConfig) -> Option<St
 /// Entra's flag is `xms_edov`.
 fn is_unverified(claims: &Value, claim: &str) -> bool {
     let is_denied = |name: &str| flag(claims, name) == Some(false);
-    let is_address = find(claims, claim).is_some_and(|value| *value == claims["email"])
+    let is_address = find_claim(claims, claim).is_some_and(|value| *value == claims["email"])
         && claim.trim_start_matches('/') != "sub";
     is_denied(&format!("{claim}_verified")) || (is_address && VERIFICATION_FLAGS.into_iter().any(is_denied))
 }
@@ -190,7 +194,7 @@ fn is_domain(key: &str) -> bool {
 
 /// Returns `@DOMAIN` if a claim is the user's email address and the provider marks it as verified.
 fn verified_domain<'a>(claims: &'a Value, claim: &str) -> Option<&'a str> {
-    let address = find(claims, claim)
+    let address = find_claim(claims, claim)
         .filter(|value| **value == claims["email"])?
         .as_str()?;
     let is_verified = VERIFICATION_FLAGS
@@ -204,7 +208,7 @@ fn verified_domain<'a>(claims: &'a Value, claim: &str) -> Option<&'a str> {
 
 /// Reads a boolean claim, which providers also write as a string or a number.
 fn flag(claims: &Value, name: &str) -> Option<bool> {
-    match find(claims, name)?
+    match find_claim(claims, name)?
         .to_string()
         .trim_matches('"')
         .to_ascii_lowercase()
@@ -222,7 +226,7 @@ fn has_overage(claims: &Value, name: &str) -> bool {
     !claims["_claim_names"][name].is_null() || (name == "groups" && flag(claims, "hasgroups") == Some(true))
 }
 
-fn find<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
+fn find_claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
     if name.starts_with('/') {
         claims.pointer(name)
     } else {
@@ -231,13 +235,13 @@ fn find<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
 }
 
 /// Returns the values of a claim: a string or number, a list of them, or the keys of an object that are not set to `false`.
-fn values(claims: &Value, name: &str) -> BTreeSet<String> {
+fn claim_values(claims: &Value, name: &str) -> BTreeSet<String> {
     let scalar = |value: &Value| match value {
         Value::String(text) => Some(text.clone()),
         Value::Number(number) => Some(number.to_string()),
         _ => None,
     };
-    match find(claims, name) {
+    match find_claim(claims, name) {
         Some(Value::Array(items)) => items.iter().filter_map(scalar).collect(),
         Some(Value::Object(entries)) => {
             let granted = entries.iter().filter(|(_, value)| **value != false);
@@ -249,7 +253,7 @@ fn values(claims: &Value, name: &str) -> BTreeSet<String> {
 
 /// Describes a claim for an error message.
 fn describe(claims: &Value, name: &str) -> String {
-    let values = values(claims, name);
+    let values = claim_values(claims, name);
     if values.is_empty() && has_overage(claims, name) {
         return format!(
             "the provider left `{name}` out because the user has too many (groups overage); have it send only the groups that are \
@@ -270,7 +274,7 @@ fn describe(claims: &Value, name: &str) -> String {
 }
 
 fn printable(text: &str) -> String {
-    display::shortened(&display::sanitize_line(text), SHOWN_CHARS_MAX)
+    display::shorten(&display::sanitize_line(text), SHOWN_CHARS_MAX)
 }
 
 /// Returns a subject as it appears in lists, logs and journals: itself if it is short and plain, else its hash.

@@ -64,11 +64,11 @@ fn is_for_encryption(jwk: &Value) -> bool {
 
 fn from_parameters(jwk: &Value) -> Option<DecodingKey> {
     let point = |bytes: usize| {
-        let [x, y] = ["x", "y"].map(|name| padded(&decode_base64(&jwk[name])?, bytes));
+        let [x, y] = ["x", "y"].map(|name| left_pad(&decode_base64(&jwk[name])?, bytes));
         Some(DecodingKey::from_ec_der(&[vec![UNCOMPRESSED], x?, y?].concat()))
     };
     match (jwk["kty"].as_str()?, jwk["crv"].as_str()) {
-        ("RSA", _) => Some(rsa(&decode_base64(&jwk["n"])?, &decode_base64(&jwk["e"])?)),
+        ("RSA", _) => Some(rsa_key(&decode_base64(&jwk["n"])?, &decode_base64(&jwk["e"])?)),
         ("EC", Some("P-256")) => point(32),
         ("EC", Some("P-384")) => point(48),
         ("OKP", Some("Ed25519")) => Some(DecodingKey::from_ed_der(&decode_base64(&jwk["x"])?)),
@@ -86,13 +86,13 @@ fn from_certificate(jwk: &Value) -> Option<DecodingKey> {
         return Some(DecodingKey::from_ed_der(&info.subject_public_key.data));
     }
     match info.parsed().ok()? {
-        CertifiedKey::RSA(key) => Some(rsa(key.modulus, key.exponent)),
+        CertifiedKey::RSA(key) => Some(rsa_key(key.modulus, key.exponent)),
         CertifiedKey::EC(point) => Some(DecodingKey::from_ec_der(point.data())),
         _ => None,
     }
 }
 
-fn rsa(modulus: &[u8], exponent: &[u8]) -> DecodingKey {
+fn rsa_key(modulus: &[u8], exponent: &[u8]) -> DecodingKey {
     DecodingKey::from_rsa_raw_components(strip_leading_zeros(modulus), strip_leading_zeros(exponent))
 }
 
@@ -113,7 +113,7 @@ fn strip_leading_zeros(number: &[u8]) -> &[u8] {
 }
 
 /// Left-pads a big-endian number to `bytes` bytes. Returns `None` if it does not fit.
-fn padded(number: &[u8], bytes: usize) -> Option<Vec<u8>> {
+fn left_pad(number: &[u8], bytes: usize) -> Option<Vec<u8>> {
     let digits = strip_leading_zeros(number);
     let mut padded = vec![0; bytes.checked_sub(digits.len())?];
     padded.extend_from_slice(digits);

@@ -20,7 +20,7 @@ use crate::config::OidcConfig;
 const TYPES: [&str; 3] = ["JWT", "at+jwt", "application/at+jwt"];
 
 /// The tolerated clock skew between a provider and this machine, in seconds.
-const LEEWAY: f64 = 30.0;
+const LEEWAY_SECONDS: f64 = 30.0;
 
 /// Returns the issuer that a token claims, without verifying anything.
 pub(super) fn unverified_issuer(token: &str) -> Result<String, TokenRejectionKind> {
@@ -85,8 +85,8 @@ fn check_time(claims: &Value, now: Timestamp) -> Result<(), TokenRejectionKind> 
     let begins = claims
         .get("nbf")
         .map(|time| time.as_f64().unwrap_or(f64::INFINITY));
-    let is_over = ends.is_none_or(|end| end + LEEWAY <= now);
-    if is_over || begins.is_some_and(|begin| begin - LEEWAY > now) {
+    let is_over = ends.is_none_or(|end| end + LEEWAY_SECONDS <= now);
+    if is_over || begins.is_some_and(|begin| begin - LEEWAY_SECONDS > now) {
         return Err(TokenRejectionKind::Time);
     }
     Ok(())

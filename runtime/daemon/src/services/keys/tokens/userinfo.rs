@@ -30,7 +30,7 @@ impl UserinfoCache {
     }
 
     /// Adds the claims that a verified token lacks.
-    pub(super) async fn complete(
+    pub(super) async fn add_missing_claims(
         &self,
         claims: &mut Value,
         issuer: &str,

@@ -19,7 +19,7 @@ use crate::services::gc::links::ProvenanceLink;
 impl ReflectionService {
     /// Starts reflection jobs for runs as they end. Runs for as long as it is polled.
     pub(in crate::services::knowledge) async fn reflect_on_runs(&self, control: Option<&dyn ControlStore>) {
-        let mut runs = self.knowledge.ended_runs();
+        let mut runs = self.knowledge.subscribe_ended_runs();
         loop {
             match runs.recv().await {
                 Ok(run) => {
@@ -109,7 +109,7 @@ async fn trajectory(jobs: &dyn JobReads, receipt: &Receipt) -> Result<String, Us
     let mut lines = Vec::new();
     let steps = jobs.steps(receipt.job_id).await?.into_iter();
     for step in steps.filter(|step| step.task_id == receipt.task_id) {
-        let parts = reader.step(step).await?.parts;
+        let parts = reader.read_step(step).await?.parts;
         lines.extend(
             parts
                 .into_iter()

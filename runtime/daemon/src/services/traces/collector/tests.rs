@@ -7,7 +7,7 @@ use super::*;
 #[test]
 fn headers_are_parsed_like_standard_exporters() {
     let check = |given: &str, name: &str, expected: Option<&str>| {
-        let read = headers(given);
+        let read = build_headers(given);
         let value = read
             .as_ref()
             .map(|headers| headers.get(name).map(HeaderValue::as_bytes));

@@ -230,7 +230,11 @@ fn journal_becomes_one_span_tree_with_times_and_tokens() {
         ("gen_ai.request.model", "large"),
         ("gen_ai.response.model", "large-2026"),
     ] {
-        assert!(spans[0].attributes.contains(&text(key, model)), "{:?}", spans[0]);
+        assert!(
+            spans[0].attributes.contains(&string_attribute(key, model)),
+            "{:?}",
+            spans[0]
+        );
     }
     for span in &spans[2..] {
         assert_eq!(

@@ -15,7 +15,7 @@ fn nav_containing_main_is_visible_at_any_depth() {
         tree.set_closed(menu);
         let above = (0..2_000).fold(menu, |above, _| add(above, local_name!("div")));
         add(above, innermost);
-        find_content_menus(&tree.nodes.borrow())[menu as usize]
+        find_content_navs(&tree.nodes.borrow())[menu as usize]
     };
     assert!(is_revealed(local_name!("main")) && !is_revealed(local_name!("ul")));
 }

@@ -1,7 +1,7 @@
 //! Tests of nodes that call one provider with the same key, and exchange their observations as daemons do.
 
 use anthill_contracts::job::budget::Millis;
-use anthill_contracts::ports::fleet::ProviderPace;
+use anthill_contracts::ports::fleet::ProviderRateLimit;
 use futures::future::join;
 
 use super::*;
@@ -14,7 +14,7 @@ struct Node {
 }
 
 impl Node {
-    fn hear(&self, from: u64, news: Vec<ProviderNews>) {
+    fn hear(&self, from: u64, news: Vec<ProviderReport>) {
         let now = self.limiters.clock.mono();
         self.peers
             .lock()
@@ -23,9 +23,12 @@ impl Node {
         self.limiters.wake();
     }
 
-    fn is_due(&self, news: &[ProviderNews]) -> bool {
+    fn is_due(&self, news: &[ProviderReport]) -> bool {
         let now = self.limiters.clock.mono();
-        self.peers.lock().expect("no panic while held").is_due(now, news)
+        self.peers
+            .lock()
+            .expect("no panic while held")
+            .record_if_due(now, news)
     }
 }
 
@@ -64,7 +67,7 @@ async fn exchange(nodes: &[Node]) {
 }
 
 /// Has a node hear the same each second.
-async fn repeat(node: &Node, from: u64, news: &ProviderNews) {
+async fn repeat(node: &Node, from: u64, news: &ProviderReport) {
     loop {
         node.hear(from, vec![news.clone()]);
         sleep(Duration::from_secs(1)).await;
@@ -111,7 +114,7 @@ async fn a_node_that_lies_costs_the_others_little() {
     let server = Server::new(Counting::Bucket, 60.0, 0.0..0.0);
     let nodes = nodes(2);
     let honest = &nodes[1..];
-    let pace = ProviderPace {
+    let pace = ProviderRateLimit {
         requests: Some(0),
         tokens: Some(0),
         ago: Millis(0),

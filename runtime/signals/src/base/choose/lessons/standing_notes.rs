@@ -24,7 +24,7 @@ const SUSPICIOUS_MARGIN: f64 = 0.4;
 
 /// Standing notes are withheld for audits this many times less often than other signals, since withholding
 /// one changes the cached prompt.
-const NOTES_PER_AUDIT: f64 = 12.0;
+const NOTE_AUDIT_DIVISOR: f64 = 12.0;
 
 impl LessonSelector<'_> {
     /// Selects and returns the standing notes that fit. In a job, notes are part of the cached prompt and
@@ -60,7 +60,7 @@ impl LessonSelector<'_> {
             {
                 continue;
             }
-            self.notes.push((lesson.id, tool_error(lesson)));
+            self.notes.push((lesson.id, tool_error_pattern(lesson)));
             let candidate = self.consider(lesson, 0.0, LessonRole::Convention);
             if let Some(note) = candidate.and_then(|candidate| self.score_note(candidate)) {
                 self.try_select(note, taken);
@@ -83,7 +83,7 @@ impl LessonSelector<'_> {
 
     /// Returns whether a lesson was considered as a standing note, or is about the same tool error as one that was.
     pub(super) fn is_among_notes(&self, lesson: &Signal) -> bool {
-        let error = tool_error(lesson);
+        let error = tool_error_pattern(lesson);
         self.notes
             .iter()
             .any(|note| note.0 == lesson.id || error.is_some() && note.1 == error)
@@ -91,7 +91,7 @@ impl LessonSelector<'_> {
 
     fn score_note(&mut self, note: LessonCandidate) -> Option<LessonCandidate> {
         let params = &self.store.params;
-        let contrast = Contrast::of(
+        let contrast = Contrast::read(
             &self.reader,
             self.choice.signals[note.index].id,
             LessonRole::Convention,
@@ -100,18 +100,18 @@ impl LessonSelector<'_> {
             self.choice.considered[note.index].verdict = SelectionDecision::BelowZero;
             return None;
         }
-        let default = 1.0 - self.failure_rate(ScopeId::of(self.query.scope));
+        let default = 1.0 - self.failure_rate(ScopeId::from_path(self.query.scope));
         let least = SUCCESS_MIN.max(default - SUSPICIOUS_MARGIN);
         let is_suspect = contrast.recent.n >= RECENT_RUNS_MIN && contrast.recent.mean() < Some(least);
         let withheld = contrast.withheld_share(f64::from(is_suspect), 0.0, params);
         Some(LessonCandidate {
-            propensity: 1.0 - withheld.max(params.audit_share / NOTES_PER_AUDIT),
+            propensity: 1.0 - withheld.max(params.audit_share / NOTE_AUDIT_DIVISOR),
             priority: Priority::Likely,
             ..note
         })
     }
 }
 
-fn tool_error(lesson: &Signal) -> Option<u32> {
-    (!lesson.trigger.require.is_empty()).then(|| recurrence::pattern(lesson, ""))?
+fn tool_error_pattern(lesson: &Signal) -> Option<u32> {
+    (!lesson.trigger.require.is_empty()).then(|| recurrence::mistake_pattern(lesson, ""))?
 }

@@ -3,13 +3,16 @@
 use super::*;
 
 fn words(text: &str) -> Vec<u32> {
-    split(&terms(text, &[]))[0].to_vec()
+    split_words_and_grams(&terms(text, &[]))[0].to_vec()
 }
 
 #[test]
 fn stop_words_are_dropped_and_the_others_stemmed() {
     assert!(STOP_WORDS.is_sorted() && words("the and of a you not only which one").is_empty());
-    assert_eq!(words("Caching caches, cached!"), [term("cache") & !GRAM_BIT; 3]);
+    assert_eq!(
+        words("Caching caches, cached!"),
+        [word_term("cache") & !GRAM_BIT; 3]
+    );
 }
 
 #[test]

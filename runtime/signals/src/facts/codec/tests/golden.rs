@@ -67,13 +67,19 @@ fn encoding_matches_the_golden_bytes() {
 
 #[test]
 fn version_1_stays_readable() {
-    assert_eq!(unpack(VERSION_1, &[]).expect("a batch").facts, golden_facts());
-    assert_eq!(read_snapshot(SNAPSHOT_1), Ok(golden_facts()));
+    assert_eq!(
+        decode_batch(VERSION_1, &[]).expect("a batch").facts,
+        golden_facts()
+    );
+    assert_eq!(decode_snapshot(SNAPSHOT_1), Ok(golden_facts()));
 }
 
 #[test]
 fn extension_fact_encoding_is_stable() {
-    assert_eq!(unpack(OTHERS_7, &[]).expect("a batch").facts, golden_others());
+    assert_eq!(
+        decode_batch(OTHERS_7, &[]).expect("a batch").facts,
+        golden_others()
+    );
     let written = Fact::Other {
         origin: FactOrigin { tenant: 1, node: 2 },
         stamp: Stamp { inc: 3, seq: 4 },
@@ -95,5 +101,5 @@ fn extension_fact_encoding_is_stable() {
 fn batch_with_a_future_version_is_rejected_as_newer() {
     let mut bytes = VERSION_1.to_vec();
     bytes[0] = super::super::VERSION_END;
-    assert_eq!(unpack(&bytes, &[]), Err(FactDecodeError::NewerVersion));
+    assert_eq!(decode_batch(&bytes, &[]), Err(FactDecodeError::NewerVersion));
 }

@@ -6,19 +6,19 @@ use super::*;
 
 /// Tries one sequence of bytes on every reader.
 fn try_all(bytes: &[u8]) {
-    let batch = unpack(bytes, &[]);
+    let batch = decode_batch(bytes, &[]);
     if let Ok(batch) = batch {
         for taken in &batch.facts {
             assert_eq!(check(taken), Ok(()));
         }
     }
-    let _ = open_snapshot(bytes);
+    let _ = decode_snapshot_with_errors(bytes);
     // The same bytes as the content of a kind that no program knows yet.
     let mut framed = packed(&[], &[]);
     framed.extend_from_slice(&[7 + bytes.first().map_or(0, |byte| byte % 248)]);
     super::super::bytes::put_count(&mut framed, bytes.len());
     framed.extend_from_slice(bytes);
-    let _ = unpack(&framed, &[]);
+    let _ = decode_batch(&framed, &[]);
     let (left, right) = bytes.split_at(bytes.len() / 2);
     let _ = decode_row(left, right);
 }
@@ -46,10 +46,10 @@ fn corrupted_batches_never_panic() {
 fn overstated_list_length_is_rejected_before_allocation() {
     let mut bytes = vec![super::super::VERSION, 0];
     super::super::bytes::put_varint(&mut bytes, u64::MAX);
-    assert_eq!(unpack(&bytes, &[]), Err(FactDecodeError::TooLarge));
+    assert_eq!(decode_batch(&bytes, &[]), Err(FactDecodeError::TooLarge));
     let mut bytes = vec![super::super::VERSION, 0];
     super::super::bytes::put_varint(&mut bytes, 60_000);
-    assert_eq!(unpack(&bytes, &[]), Err(FactDecodeError::Truncated));
+    assert_eq!(decode_batch(&bytes, &[]), Err(FactDecodeError::Truncated));
 }
 
 proptest! {
@@ -80,7 +80,7 @@ fn corrupted_value_rarely_affects_its_neighbours() {
     for place in clean.len() * 2 / 3..clean.len() {
         let mut bytes = clean.clone();
         bytes[place] = 0xff;
-        let Ok(batch) = unpack(&bytes, &[]) else {
+        let Ok(batch) = decode_batch(&bytes, &[]) else {
             panic!("the front was not touched")
         };
         let kept = batch.facts.iter().filter(|fact| written.contains(fact)).count();

@@ -36,7 +36,7 @@ fn trailing_byte_is_corruption_in_every_kind() {
             body.push(0);
         }
     });
-    let batch = unpack(&bytes, &[]).expect("a batch");
+    let batch = decode_batch(&bytes, &[]).expect("a batch");
     let whole: Vec<Fact> = written.iter().step_by(2).cloned().collect();
     assert_eq!(batch.facts, whole, "neighbours are taken");
     assert_eq!(batch.errors, vec![FactDecodeError::Malformed; 200]);
@@ -67,7 +67,7 @@ fn unknown_enum_tag_is_corruption() {
         (19, tomb(TombstoneTarget::Signal(SignalId::from_bytes([1; 16])))),
     ] {
         let bytes = changed(&[fact], |_, _, body| body[place] = 3);
-        let batch = unpack(&bytes, &[]).expect("a batch");
+        let batch = decode_batch(&bytes, &[]).expect("a batch");
         assert_eq!(
             (batch.facts, batch.errors),
             (vec![], vec![FactDecodeError::Malformed])
@@ -81,7 +81,7 @@ fn reserved_kinds_are_corruption() {
     for refused in [0, 255] {
         let bytes = changed(&written, |_, kind, _| *kind = refused);
         assert_eq!(
-            unpack(&bytes, &[]).expect("a batch").errors,
+            decode_batch(&bytes, &[]).expect("a batch").errors,
             [FactDecodeError::Malformed]
         );
         let (mut key, value) = encode_row(&written[0]);
@@ -90,7 +90,7 @@ fn reserved_kinds_are_corruption() {
     }
     for taken in [7, 127, 128, 254] {
         let bytes = changed(&written, |_, kind, _| *kind = taken);
-        let batch = unpack(&bytes, &[]).expect("a batch");
+        let batch = decode_batch(&bytes, &[]).expect("a batch");
         assert_eq!((batch.facts.len(), batch.errors.len()), (1, 0), "kind {taken}");
     }
 }
@@ -112,7 +112,7 @@ fn oversized_extension_fact_is_rejected() {
     };
     let most = sized(EXTENSION_KEY_BYTES_MAX, EXTENSION_CONTENT_BYTES_MAX);
     assert_eq!(
-        unpack(&packed(std::slice::from_ref(&most), &[]), &[])
+        decode_batch(&packed(std::slice::from_ref(&most), &[]), &[])
             .expect("a batch")
             .facts,
         [most]
@@ -123,7 +123,7 @@ fn oversized_extension_fact_is_rejected() {
     ] {
         assert_eq!(check(&long), Err(FactDecodeError::TooLarge));
         assert_eq!(
-            unpack(&packed(std::slice::from_ref(&long), &[]), &[])
+            decode_batch(&packed(std::slice::from_ref(&long), &[]), &[])
                 .expect("a batch")
                 .errors,
             [FactDecodeError::TooLarge]

@@ -11,7 +11,7 @@ fn changed(change: impl FnOnce(&mut Signal)) -> Result<(), FactDecodeError> {
     change(&mut written);
     let mut bytes = Vec::new();
     put_signal(&mut bytes, &written);
-    let read = signal(&mut ByteReader::new(&bytes), written.id, written.author)?;
+    let read = read_signal(&mut ByteReader::new(&bytes), written.id, written.author)?;
     assert_eq!(read, written);
     Ok(())
 }

@@ -131,7 +131,7 @@ fn later_value_never_expires_before_an_earlier_one() {
     let fact = writer
         .write_extension(&mut replica, other(1, b"b"), NOW - 5_000)
         .expect("small");
-    assert_eq!((fact.at(), fact.stamp().seq), (NOW, 2));
+    assert_eq!((fact.time_ms(), fact.stamp().seq), (NOW, 2));
     let long = ExtensionFact {
         content: vec![0; EXTENSION_CONTENT_BYTES_MAX + 1],
         ..other(1, b"")

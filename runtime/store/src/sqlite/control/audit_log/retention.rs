@@ -37,7 +37,7 @@ pub(super) fn expire(conn: &Connection, before: Timestamp) -> rusqlite::Result<u
 /// Verifies and removes the entries that match an SQL condition, which must select the oldest ones of each chain.
 fn remove(conn: &Connection, condition: &str, values: &[&dyn ToSql]) -> rusqlite::Result<usize> {
     let mut ends = AuditChains::open(&load_chains(conn)?);
-    ends.remove(verify_where(conn, &ends, condition, values)?);
+    ends.advance_anchors(verify_where(conn, &ends, condition, values)?);
     save_chains(conn, &ends)?;
     conn.prepare_cached(&format!("DELETE FROM audit WHERE {condition}"))?
         .execute(values)

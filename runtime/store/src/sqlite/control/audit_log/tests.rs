@@ -129,7 +129,7 @@ impl Log {
     }
 
     fn append(&self, tenant: Option<&str>, at: u64) {
-        with_entry(&self.conn, Some(&entry(tenant, at)), |_| Ok(1)).expect("it is written");
+        execute_audited(&self.conn, Some(&entry(tenant, at)), |_| Ok(1)).expect("it is written");
     }
 
     fn forget(&self, before: u64) -> usize {

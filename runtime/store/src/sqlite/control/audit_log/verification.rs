@@ -26,7 +26,7 @@ pub fn verify_audit_log(dir: &Path) -> Result<Option<AuditLogReport>, StoreError
     let file = dir.join(CONTROL_FILE);
     if !file.try_exists().map_err(|error| io_failure(&file, &error))? {
         let is_removed = directory::check_control(dir).is_err();
-        return Ok(is_removed.then(|| unusable_report(format!("`{CONTROL_FILE}` was removed"))));
+        return Ok(is_removed.then(|| error_report(format!("`{CONTROL_FILE}` was removed"))));
     }
     let conn = schema::open_read_only(&file).map_err(|error| open_failure(dir, &error))?;
     let tx = conn.unchecked_transaction().map_err(read_failure)?;
@@ -45,7 +45,7 @@ fn verify(conn: &Connection, format: u32) -> rusqlite::Result<AuditLogReport> {
             verify_rows(conn)
         }
         (false, false) if format < FORMAT_WITH_AUDIT_LOG => Ok(AuditLogReport::default()),
-        _ => Ok(unusable_report(
+        _ => Ok(error_report(
             "a table of the audit log was changed or removed".to_owned(),
         )),
     }
@@ -61,7 +61,7 @@ fn verify_rows(conn: &Connection) -> rusqlite::Result<AuditLogReport> {
     ChainVerifier::verify_unchained(query.query_map([], parse_entry)?)
 }
 
-fn unusable_report(error: String) -> AuditLogReport {
+fn error_report(error: String) -> AuditLogReport {
     AuditLogReport {
         flaws: vec![error],
         ..AuditLogReport::default()

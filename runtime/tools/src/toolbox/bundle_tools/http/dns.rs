@@ -53,7 +53,7 @@ impl Resolve for FilteringResolver {
         Box::pin(async move {
             let asked = name.as_str().to_owned();
             let is_admitted = |found: &SocketAddr| rules.admits(&asked, found.ip());
-            let Some(Ok(proxy)) = rules.proxy.as_ref().filter(|_| !rules.lists(&asked)) else {
+            let Some(Ok(proxy)) = rules.proxy.as_ref().filter(|_| !rules.is_listed(&asked)) else {
                 let admitted: Vec<SocketAddr> = names.resolve(name).await?.filter(is_admitted).collect();
                 return if admitted.is_empty() {
                     Err(PrivateAddressError(asked).into())

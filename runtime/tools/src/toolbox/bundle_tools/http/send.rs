@@ -14,8 +14,8 @@ use url::form_urlencoded::Serializer;
 
 use super::super::{OUTPUT_BYTES_MAX, RESULT_BYTES_MAX, truncate_write_result};
 use super::{
-    RetryLater, ToolHttpClients, ToolHttpRequest, build_client, encoding_of, read_body, retry_later,
-    status_error, transport_error,
+    RetryLater, ToolHttpClients, ToolHttpRequest, build_client, parse_retry_later, read_body,
+    response_encoding, status_error, transport_error,
 };
 
 /// Unlike the tool's overall timeout, a connect timeout proves that nothing was sent.
@@ -112,7 +112,7 @@ fn encode_form(fields: &Map<String, Value>) -> String {
 /// Classifies a response by its status and headers.
 async fn classify_response(request: &ToolHttpRequest<'_>, response: Response) -> WriteOutcome {
     let status = response.status();
-    let later = retry_later(&response);
+    let later = parse_retry_later(&response);
     let body = read_text_lossy(request, response).await;
     if status.is_success() || status == StatusCode::SEE_OTHER {
         return WriteOutcome::Done(body);
@@ -129,7 +129,7 @@ async fn classify_response(request: &ToolHttpRequest<'_>, response: Response) ->
 
 /// Returns as much of the body as can be read, with secrets redacted.
 async fn read_text_lossy(request: &ToolHttpRequest<'_>, response: Response) -> String {
-    let encoding = encoding_of(response.headers());
+    let encoding = response_encoding(response.headers());
     let mut bytes = Vec::new();
     let read = read_body(response, &mut bytes).await;
     let text = encoding::decode(&bytes, encoding);

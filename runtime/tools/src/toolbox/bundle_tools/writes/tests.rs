@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::program::{
-    Exit, ProcessEvent, ProgramFiles, ProgramInput, Programs, Variables,
+    ProcessEvent, ProgramEnv, ProgramExit, ProgramFiles, ProgramInput, Programs,
 };
 use anthill_contracts::ports::tool::{
     BundleTools, EffectClass, HttpMethod, Repeats, ToolKey, Toolbox as _, WriteProbe,
@@ -42,7 +42,7 @@ impl Programs for Machine {
         &self,
         program: &Program,
         _: &ProgramFiles,
-        variables: &Variables,
+        variables: &ProgramEnv,
     ) -> Result<Box<dyn Process>, AgentFailure> {
         let line = |line: &String| match line.as_str() {
             "$" => json!(variables).to_string(),
@@ -56,10 +56,10 @@ impl Programs for Machine {
             "missing" => return Err(AgentFailure::defect("not installed")),
             "hang" => {}
             "flood" => script.push_back(ProcessEvent::TooMuch(1)),
-            ending => script.push_back(ProcessEvent::Ended(Exit {
+            ending => script.push_back(ProcessEvent::Ended(ProgramExit {
                 code: ending.trim_end_matches(" cut").parse().ok(),
                 is_cut: ending.ends_with(" cut"),
-                ..Exit::default()
+                ..ProgramExit::default()
             })),
         }
         Ok(Box::new(Script(script)))

@@ -15,7 +15,7 @@ fn chunks_cover_their_document_once() {
         cuts: vec![40, 70],
         extracted: None,
     };
-    let items = items_of(&document);
+    let items = document_items(&document);
     let ranges: Vec<(u64, u64)> = items
         .iter()
         .filter_map(|item| item.document.as_ref())
@@ -24,7 +24,7 @@ fn chunks_cover_their_document_once() {
     assert_eq!(ranges, vec![(0, 40), (40, 70), (70, 100)]);
     assert_eq!(items[1].label, "a.md (2 of 3)");
     assert_eq!(
-        items_of(&Document {
+        document_items(&Document {
             cuts: Vec::new(),
             ..document
         })[0]

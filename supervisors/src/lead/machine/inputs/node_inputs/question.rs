@@ -52,8 +52,8 @@ impl QuestionDraft {
         });
         let outputs: Map<String, Value> = outputs.collect();
         let about = outputs.iter().map(|(name, value)| match value {
-            Value::String(text) => (name.clone(), truncated(text.clone())),
-            value => (name.clone(), truncated(format!("{value:#}"))),
+            Value::String(text) => (name.clone(), truncate(text.clone())),
+            value => (name.clone(), truncate(format!("{value:#}"))),
         });
         let mut about: BTreeMap<String, String> = about.collect();
         let mut values = outputs.clone();
@@ -61,17 +61,17 @@ impl QuestionDraft {
         values.insert("goal".to_owned(), self.spec.goal.clone().into());
         values.insert("params".to_owned(), self.spec.all_params().into());
         let text = render_question(&self.template, &values.into()).unwrap_or_else(|error| {
-            about.insert("template error".to_owned(), truncated(error));
+            about.insert("template error".to_owned(), truncate(error));
             self.template.clone()
         });
         RenderedQuestion {
-            text: truncated(text),
+            text: truncate(text),
             about,
         }
     }
 }
 
-fn truncated(mut text: String) -> String {
+fn truncate(mut text: String) -> String {
     if text.len() > SHOWN_BYTES_MAX {
         let bytes = text.len();
         text.truncate(text.floor_char_boundary(SHOWN_BYTES_MAX));

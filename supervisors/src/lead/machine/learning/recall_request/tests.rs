@@ -48,10 +48,10 @@ fn programs_get_strategies_and_models_get_text() {
     let program = spec("builtin/extract");
     let model = spec("anthropic/claude-sonnet-4-5");
     let (agent_of_program, role) = reader(&program);
-    assert!(!agent_of_program.reads_text(role));
+    assert!(!agent_of_program.follows_lessons(role));
     assert_eq!(agent_of_program.schemas(role), ["extract_strategy"]);
     let (agent_of_model, role) = reader(&model);
-    assert!(agent_of_model.reads_text(role));
+    assert!(agent_of_model.follows_lessons(role));
     assert_eq!(agent_of_model.schemas(role), Vec::<String>::new());
     let planner = agent(AgentKind::Planner, &model, None);
     let role = planner.role().expect("the role that plans");
@@ -143,7 +143,7 @@ fn routed_worker_has_its_models_capabilities() {
         routed_model: spec.routing.models.first(),
         ..usual
     };
-    assert!(routed.reads_text(role));
+    assert!(routed.follows_lessons(role));
     assert_eq!(routed.schemas(role), Vec::<String>::new());
 }
 

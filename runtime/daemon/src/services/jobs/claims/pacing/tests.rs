@@ -47,7 +47,7 @@ fn shares_level_the_load() {
 #[test]
 fn the_hour_changes_when_the_period_of_a_budget_ends() {
     for end in Period::ALL.map(|period| period.end(Timestamp(30 * HOUR_MS + 1)).0) {
-        let [before, at, after] = [end - 1, end, end + 1].map(|at| hour(Timestamp(at)));
+        let [before, at, after] = [end - 1, end, end + 1].map(|at| hours_since_epoch(Timestamp(at)));
         assert!(before != at && at == after, "{end}");
     }
 }

@@ -518,7 +518,11 @@ fn all_reasons_are_listed_root_cause_first() {
     };
     // Nodes that a planner has taken out of the plan.
     let gone = (0..=NAMED_MAX).map(|number| task(&format!("gone-{number}"), TaskStatus::Failed));
-    let others = [failed, task(PLANNING, TaskStatus::Running), asking("Where to?")];
+    let others = [
+        failed,
+        task(PLANNING_NODE, TaskStatus::Running),
+        asking("Where to?"),
+    ];
     let mut facts = running(gone.chain(others));
     let outlook = facts.gate_status.as_mut().expect("its daemon is asked");
     outlook.hold = Some(hold(None));

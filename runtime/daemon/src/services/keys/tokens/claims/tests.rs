@@ -19,7 +19,7 @@ fn read(config: &OidcConfig, more: &Value) -> Result<Caller, String> {
     for (name, value) in more.as_object().expect("an object") {
         claims[name] = value.clone();
     }
-    caller(&claims, "corp", config).map_err(|rejected| rejected.to_string())
+    caller_from_claims(&claims, "corp", config).map_err(|rejected| rejected.to_string())
 }
 
 /// Checks the tenant (`*` for all), or a part of the error.
@@ -44,7 +44,7 @@ fn a_claim_is_a_value_a_list_or_the_keys_of_an_object() {
         ("realm", &["groups"]),
         ("/realm/others", &[]),
     ] {
-        assert_eq!(Vec::from_iter(values(&claims, name)), expected, "{name}");
+        assert_eq!(Vec::from_iter(claim_values(&claims, name)), expected, "{name}");
     }
     let rejected = read(
         &config("tenant = 'lab'"),

@@ -38,7 +38,7 @@ fn coordinates_are_padded_to_the_curve_length() {
     let y = [&[0], &[0x90; 32][..]].concat();
     let jwk = json!({ "kty": "EC", "crv": "P-256", "x": encoded(x), "y": encoded(&y) });
     assert_eq!(material(&jwk), [[&[UNCOMPRESSED, 0], &x[..], &y[1..]].concat()]);
-    assert_eq!(padded(&[1; 33], 32), None);
+    assert_eq!(left_pad(&[1; 33], 32), None);
 }
 
 /// The certificates and the keys' parameters were written by OpenSSL.

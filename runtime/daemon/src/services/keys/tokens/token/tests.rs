@@ -52,7 +52,7 @@ fn claims() -> Value {
 
 fn holder(token: &str, keys: &[PublicKey]) -> Result<Caller, TokenRejectionKind> {
     let verified = verified_claims(token, keys, &config(), Timestamp(NOW * 1000));
-    let caller = verified.and_then(|verified| claims::caller(&verified, "corp", &config()));
+    let caller = verified.and_then(|verified| claims::caller_from_claims(&verified, "corp", &config()));
     caller.map_err(|rejected| rejected.kind)
 }
 

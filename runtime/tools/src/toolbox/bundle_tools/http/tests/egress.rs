@@ -302,13 +302,16 @@ impl Home {
 fn unlisted_urls_are_rejected_as_requests_and_as_redirects() {
     let hosts = ["127.0.0.1:8080", "api.example.org"].map(str::to_owned);
     let home: Url = "http://127.0.0.1:8080/0".parse().expect("a URL");
-    assert_eq!(page_url::refusal(&home, &hosts), None);
+    assert_eq!(page_url::rejection_reason(&home, &hosts), None);
     for trick in TO_CANARY.iter().chain(&ELSEWHERE).chain(&RELATIVE) {
         let trick = trick.replace("PORT", "8081").replace("HOME", &hosts[0]);
         // A text that does not parse is never requested.
         let parsed = [page_url::expand(&trick, &Map::new()).ok(), home.join(&trick).ok()];
         for url in parsed.into_iter().flatten() {
-            assert!(page_url::refusal(&url, &hosts).is_some(), "{trick} as {url}");
+            assert!(
+                page_url::rejection_reason(&url, &hosts).is_some(),
+                "{trick} as {url}"
+            );
         }
     }
 }
@@ -319,7 +322,7 @@ fn spellings_of_a_listed_name_are_normalized_and_allowed() {
     let hosts = ["api.example.org".to_owned()];
     for spelling in LISTED {
         let url = page_url::expand(spelling, &Map::new()).expect("a URL");
-        assert_eq!(page_url::refusal(&url, &hosts), None, "{spelling}");
+        assert_eq!(page_url::rejection_reason(&url, &hosts), None, "{spelling}");
         assert_eq!(url.domain(), Some("api.example.org"), "{spelling}");
     }
 }
