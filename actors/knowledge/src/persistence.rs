@@ -419,13 +419,13 @@ pub(super) fn node_row(node: &NodeRow) -> (Vec<u8>, Vec<u8>) {
     (NODE_KEY.to_vec(), encode(node))
 }
 
-pub(super) fn breaker_row((tenant, signal): (u128, SignalId), breaker: &Breaker) -> (Vec<u8>, Vec<u8>) {
+pub(super) fn breaker_row(key: (u128, SignalId), breaker: &Breaker) -> (Vec<u8>, Vec<u8>) {
     let row = BreakerRow {
         blocked_since: breaker.blocked_since,
         probes_ok: breaker.probes_ok,
         probes_failed: breaker.probes_failed,
     };
-    (breaker_key((tenant, signal)), encode(&row))
+    (breaker_key(key), encode(&row))
 }
 
 pub(super) fn breaker_key((tenant, signal): (u128, SignalId)) -> Vec<u8> {

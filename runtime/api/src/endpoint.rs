@@ -121,7 +121,9 @@ async fn models(
 async fn respond(
     session: CallerSession,
     Extension(endpoint): Extension<ModelEndpointState>,
-    (uri, headers, share): (Uri, HeaderMap, BodyPermit),
+    uri: Uri,
+    headers: HeaderMap,
+    share: BodyPermit,
     InBytes(body): InBytes,
 ) -> Response {
     let api = api_for_path(uri.path()).unwrap_or(ModelApi::Chat);

@@ -171,13 +171,12 @@ impl<'a> NodeBuilder<'a> {
                 .map_or_else(Gate::open, |shares| shares.gate(parts.lease_validity)),
         };
         let logins = mcp_token_store(real, of_cluster);
-
         let mut arguments =
             boot::build_node_arguments(&config, dependencies, parts.policy, self.functions, logins);
         arguments.node_id = parts.node_id;
-        if let Some(cluster) = parts.stores {
-            arguments.open_sources = cluster.open_sources;
-        }
+        arguments.open_sources = parts
+            .stores
+            .map_or(arguments.open_sources, |own| own.open_sources);
         let node = boot::start_with_arguments(wrap(arguments)).await?;
         node.offer_turn_writes(writes::loader(boot::lazy_control(real), Arc::clone(&clock)));
         Ok(LocalNode {

@@ -455,15 +455,20 @@ impl Signatures for Credentials {
         // A node that has replaced a lost key has several keys.
         let keys: BTreeSet<[u8; 32]> = {
             let records = self.records();
-            records.certificates_in_force(by).map(|one| one.key).collect()
+            let (node, at) = by;
+            records
+                .certificates_in_force(node, at)
+                .map(|one| one.key)
+                .collect()
         };
         keys.iter().any(|key| is_signed(key, bytes, signature))
     }
 
     fn tenants_of(&self, node: (u64, Timestamp)) -> Option<BTreeSet<u128>> {
         let records = self.records();
+        let (node, at) = node;
         let named = records
-            .certificates_in_force(node)
+            .certificates_in_force(node, at)
             .map(|one| one.tenants.as_ref());
         let named: Vec<&BTreeSet<TenantId>> = named.collect::<Option<_>>()?;
         Some(
@@ -477,7 +482,7 @@ impl Signatures for Credentials {
 
     fn groups_of(&self, node: u64) -> BTreeSet<u32> {
         let records = self.records();
-        let named = records.certificates_in_force((node, FROM_NOW_ON));
+        let named = records.certificates_in_force(node, FROM_NOW_ON);
         named.flat_map(|one| one.groups.iter().copied()).collect()
     }
 }

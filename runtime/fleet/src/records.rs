@@ -151,7 +151,8 @@ impl FleetRecords {
     /// Returns a node's certificates that had not been superseded at time `at`.
     pub(crate) fn certificates_in_force(
         &self,
-        (node, at): (u64, Timestamp),
+        node: u64,
+        at: Timestamp,
     ) -> impl Iterator<Item = &CertificateInfo> {
         let of_node = self.enrolled.iter().filter(move |one| one.node == node);
         of_node.filter(move |one| {

@@ -13,8 +13,8 @@ use crate::exposed_runs;
 use crate::persistence::receipt_row;
 use crate::tests::{ask, start};
 
-/// Two pages and a half.
-const RECEIPTS: u32 = 2500;
+/// Several full pages and a partial one.
+const RECEIPTS: u32 = 2510;
 
 /// A store whose receipts belong to two jobs in turn, this many to a millisecond, and a signal that all of them name.
 async fn filled(per_ms: u32) -> (MemoryKnowledge, SignalId) {
@@ -66,14 +66,14 @@ async fn only_receipts_of_deleted_jobs_are_collected() {
             .expect("they are read");
         assert_eq!(
             (expected.0, jobs().await.len()),
-            (1250, 2500),
+            (1255, 2510),
             "{per_ms} a millisecond"
         );
         assert_eq!(
             collect_receipts(&store, &ReceiptExpiry::default(), gone_among, false).await,
             Ok(expected)
         );
-        assert_eq!(jobs().await, vec![JobId::new(1, 1); 1250]);
+        assert_eq!(jobs().await, vec![JobId::new(1, 1); 1255]);
     }
 }
 
@@ -100,5 +100,5 @@ async fn expiry_spares_exempt_jobs_and_tolerates_corrupt_receipts() {
     assert_eq!(collected.map(|(receipts, _)| receipts), Ok(50 + 1));
     let runs = exposed_runs(&store, &[signal]).await.expect("they are read");
     let of_exempt = runs.iter().filter(|run| run.job_id == exempt).count();
-    assert_eq!((of_exempt, runs.len()), (1250, 2450));
+    assert_eq!((of_exempt, runs.len()), (1255, 2460));
 }

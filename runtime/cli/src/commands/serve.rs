@@ -59,8 +59,12 @@ async fn run(
         failed => failed,
     };
     let mut untold = None;
-    let tell =
-        |ends: &[(JobId, JobEnd)]| untold = ends.iter().try_for_each(|end| print_job_end(end, console)).err();
+    let tell = |ends: &[(JobId, JobEnd)]| {
+        untold = ends
+            .iter()
+            .try_for_each(|(job_id, end)| print_job_end(*job_id, end, console))
+            .err()
+    };
     let stopped = tokio::select! {
         stopped = daemon.stop(tell) => stopped,
         () = signals.next_stop() => exit_immediately(),
@@ -112,7 +116,7 @@ fn print_ready(ready: &DaemonStartInfo, console: &mut Console) -> Result<(), Com
 }
 
 /// Prints the outcome of a run that was in progress when the daemon was stopped.
-fn print_job_end((job_id, end): &(JobId, JobEnd), console: &mut Console) -> Result<(), CommandFailure> {
+fn print_job_end(job_id: JobId, end: &JobEnd, console: &mut Console) -> Result<(), CommandFailure> {
     let how = if end.status.is_terminal() {
         "finished"
     } else {

@@ -60,7 +60,7 @@ pub(super) async fn page(visit: &Visit) -> PageContent {
 }
 
 fn restrictions(visit: &Visit, holds: &[Hold], levels: &[Degradation]) -> Markup {
-    let row = |scope: &WorkScope, tenant: Option<&TenantId>, what: Markup, (action, name): (&str, &str)| {
+    let row = |scope: &WorkScope, tenant: Option<&TenantId>, what: Markup, action: &str, name: &str| {
         let tenant = tenant.map_or("", TenantId::as_str);
         let least = if matches!(scope, WorkScope::Job(_)) {
             CallerRole::Developer
@@ -77,8 +77,8 @@ fn restrictions(visit: &Visit, holds: &[Hold], levels: &[Degradation]) -> Markup
         } }
     };
     let rows = html! {
-        @for hold in holds { (row(&hold.scope, hold.tenant.as_ref(), html! { "Hold by " (hold.by) ", " (time(hold.since)) div.muted { (hold.because) } }, ("fleet/lift", "Lift…"))) }
-        @for set in levels { (row(&set.scope, set.tenant.as_ref(), html! { "Level " (u8::from(set.level)) " by " (set.by) ", " (time(set.since)) div.muted { (set.because) } }, ("fleet/degrade", "Clear…"))) }
+        @for hold in holds { (row(&hold.scope, hold.tenant.as_ref(), html! { "Hold by " (hold.by) ", " (time(hold.since)) div.muted { (hold.because) } }, "fleet/lift", "Lift…")) }
+        @for set in levels { (row(&set.scope, set.tenant.as_ref(), html! { "Level " (u8::from(set.level)) " by " (set.by) ", " (time(set.since)) div.muted { (set.because) } }, "fleet/degrade", "Clear…")) }
     };
     table(
         &["Scope", "Tenant", "Restriction", "Action"],

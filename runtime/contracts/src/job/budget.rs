@@ -2,7 +2,7 @@
 //!
 //! [`Amount`] is a vector of counts, and [`BudgetLimits`] caps some of them. Arithmetic saturates: a `u64` overflow is a bug
 //! elsewhere, and must not wrap around and reset the usage. Reserving, settling and releasing are implemented in
-//! `anthill-policy`.
+//! `anthill-scheduling`.
 
 use std::fmt;
 use std::str::FromStr;

@@ -538,7 +538,7 @@ fn check_may_propose(
 ) -> Result<(), SignalRejection> {
     if outcome.class == EvidenceClass::SelfReport && proposal.source != TOOL_SOURCE {
         return Err(SignalRejection::new(
-            "only the agent can report the outcome of its run",
+            "a run whose outcome only its agent reported cannot propose signals",
         ));
     }
     if proposal.polarity == Polarity::Do

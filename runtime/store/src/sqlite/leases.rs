@@ -56,7 +56,9 @@ pub(crate) fn load(conn: &Connection, job_id: JobId) -> Result<Option<LeaseRow>,
         .map_err(read_failure)?
         .query_row([job_id.as_bytes()], decode)
         .optional();
-    row.map_err(read_failure)?.map(verify_seal).transpose()
+    row.map_err(read_failure)?
+        .map(|(lease, seal)| verify_seal(lease, seal))
+        .transpose()
 }
 
 /// A row, or the job ID and error of a corrupt one.
@@ -80,10 +82,10 @@ pub(crate) fn load_page(
         .map_err(read_failure)?;
     let mut leases = Vec::new();
     for row in rows {
-        let sealed = row.map_err(read_failure)?;
-        let job_id = sealed.0.job_id;
-        after = sealed.0.job_no;
-        leases.push(verify_seal(sealed).map_err(|error| (job_id, error)));
+        let (lease, seal) = row.map_err(read_failure)?;
+        let job_id = lease.job_id;
+        after = lease.job_no;
+        leases.push(verify_seal(lease, seal).map_err(|error| (job_id, error)));
     }
     Ok((leases, after))
 }
@@ -188,7 +190,7 @@ fn decode(row: &Row<'_>) -> rusqlite::Result<(LeaseRow, Digest)> {
     Ok((lease, Digest::from_bytes(row.get(6)?)))
 }
 
-fn verify_seal((lease, seal): (LeaseRow, Digest)) -> Result<LeaseRow, StoreError> {
+fn verify_seal(lease: LeaseRow, seal: Digest) -> Result<LeaseRow, StoreError> {
     if lease.seal() == seal {
         return Ok(lease);
     }

@@ -79,7 +79,7 @@ where
 {
     let working = tokio::task::spawn_blocking(move || work(&*sources));
     async move {
-        let failed = |error| AgentFailure::defect(format!("failed to list the inputs: {error}"));
+        let failed = |error| AgentFailure::defect(format!("failed to read the inputs: {error}"));
         working.await.map_err(failed)?
     }
 }

@@ -108,7 +108,7 @@ impl AttentionItem {
     }
 
     /// Returns an item for a running job if it is stuck or no process is working on it.
-    fn from_stalled_job((job, why): &(JobView, JobExplanation), call: &CliInvocation) -> Option<Self> {
+    fn from_stalled_job(job: &JobView, why: &JobExplanation, call: &CliInvocation) -> Option<Self> {
         let needs_person = |reason: &&Reason| {
             matches!(
                 reason.kind,
@@ -152,7 +152,7 @@ pub(super) fn attention_items(answers: &PollResponse, call: &CliInvocation) -> V
     let still = answers
         .stalled
         .iter()
-        .filter_map(|job| AttentionItem::from_stalled_job(job, call));
+        .filter_map(|(job, why)| AttentionItem::from_stalled_job(job, why, call));
     found(DoctorVerdict::Failure)
         .chain(calls.into_iter().flatten())
         .chain(paused)

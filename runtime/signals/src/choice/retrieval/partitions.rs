@@ -57,7 +57,11 @@ impl LessonPartitions {
             once((entry.signal.author, entry.signal.share)).chain(entry.other_claims.iter().copied());
         let corpus = Arc::make_mut(
             self.corpora
-                .entry(claims.map(partition_claim).collect())
+                .entry(
+                    claims
+                        .map(|(author, share)| partition_claim(author, share))
+                        .collect(),
+                )
                 .or_default(),
         );
         if held.is_empty() {
@@ -112,13 +116,13 @@ impl LessonPartitions {
     fn find(&self, lesson: &Signal) -> Option<(&Vec<PartitionClaim>, &Arc<Corpus>)> {
         let likely = self
             .corpora
-            .get_key_value(&[partition_claim((lesson.author, lesson.share))][..]);
+            .get_key_value(&[partition_claim(lesson.author, lesson.share)][..]);
         let mut all = likely.into_iter().chain(&self.corpora);
         all.find(|(_, corpus)| corpus.get(DocumentId::for_lesson(lesson.id)).is_some())
     }
 }
 
-fn partition_claim((author, share): (FactOrigin, Visibility)) -> PartitionClaim {
+fn partition_claim(author: FactOrigin, share: Visibility) -> PartitionClaim {
     match share {
         Visibility::Private => (author, share),
         _ => (FactOrigin { node: 0, ..author }, share),
