@@ -164,7 +164,7 @@ pub(super) fn assemble(gatherer: ResponseAssembler) -> Object {
             match (name.as_str(), value.as_str()) {
                 ("partial_json", Some("")) => {}
                 ("partial_json", Some(arguments)) => {
-                    block.set("input", &ToolUse::arguments_object(arguments))
+                    block.set("input", &ToolUse::arguments_object(arguments));
                 }
                 (_, Some(text)) => block.set(name, &(block.text(name) + text)),
                 (_, None) => block.set(name, value),
