@@ -112,11 +112,10 @@ pub fn memo_key(
     Some(Digest::of(parts.to_string().as_bytes()))
 }
 
-/// Returns the hash of everything that a row's result depends on, other than its cells, its model and its tools'
-/// results.
+/// Returns the hash of everything that a row's result depends on, other than its cells, its model and its tools' results.
 ///
-/// Returns `None` if rows coordinate with each other, or if an unversioned worker, whose code may have
-/// changed, runs them. The latter is allowed if the table has a `key`, which requests one run per row.
+/// Returns `None` if rows coordinate with each other. Also returns `None` if an unversioned SDK worker runs them, because its
+/// code may have changed, unless the table has a `key` (which requests one run per row).
 pub fn row_context_digest(
     spec: &JobSpec,
     node: &PlanNode,

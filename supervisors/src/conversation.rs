@@ -38,8 +38,8 @@ const HOPS_MAX: u32 = 8;
 const TURNS_MAX: usize = 50;
 /// The number of recent turns that are left out of a summary, unless they are long.
 const UNSUMMARIZED_TURNS: usize = 2;
-/// Minimum context limit that is inferred from a prompt that was too long. If the history is shorter, a long
-/// result may have been the cause.
+/// Lower bound on a context limit inferred from a turn whose prompt was too long. A smaller estimate is ignored, because the
+/// overflow may have come from a long result, not from the history. Does not apply to limits inferred from summaries.
 const CONTEXT_TOKENS_MIN: usize = 2048;
 /// Minimum length of a message or reply that may be split across summaries.
 const SPLIT_BYTES_MIN: usize = 2048;

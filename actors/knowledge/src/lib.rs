@@ -152,7 +152,7 @@ enum KnowledgeMessage {
         tenant: u128,
         reply: Reply<bool>,
     },
-    /// Reads the track records of options.
+    /// Reads the track record of each option of a submission choice, such as a job shape or a role.
     GetRecords {
         options: Vec<SignalId>,
         scope: ScopePath,

@@ -29,7 +29,8 @@ const PAGE_BYTES_MIN: usize = 512;
 /// The pseudo step number of the input that did not fit in the first message.
 pub(super) const INPUT_STEP: u64 = 0;
 
-/// Precedes each offer of another page. The model's notes stay in the prompt when pages are dropped.
+/// Tells the model to take notes, which stay in the prompt when pages are dropped. Appended to a paged tool result, before
+/// the hint on how to read the next page.
 pub(super) const TAKE_NOTES: &str =
     "\n[This page may be removed as you read on, so write down what you need from it.]";
 

@@ -57,8 +57,8 @@ async fn load<T: DeserializeOwned>(store: &dyn Store, digest: Digest) -> Result<
 pub(super) struct ReferenceResolver {
     pub(super) store: Arc<dyn Store>,
     pub(super) tenant: TenantId,
-    /// The reasoning state of the requesting task's own tool calls, by `tool_call_key`. It saves a store
-    /// lookup for calls that have no reasoning or a random ID.
+    /// The reasoning state of the requesting task's own tool calls, by `tool_call_key`. Avoids a store lookup if the call is
+    /// known to have no reasoning state, or if its ID is random and therefore unambiguous.
     pub(super) task_states: BTreeMap<Digest, Option<ProviderState>>,
 }
 

@@ -114,7 +114,7 @@ pub(crate) struct Reloader {
     certificate: Option<DaemonCertificate>,
     /// `None` on a single daemon.
     shared: Option<SharedSettings>,
-    /// Locked from reading the files until the new configuration is fully applied.
+    /// The lock is held for a whole reload: from before the files are read until the new configuration is fully applied.
     active: Mutex<ActiveConfig>,
 }
 

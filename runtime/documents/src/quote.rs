@@ -237,7 +237,8 @@ impl QuoteSearcher {
     }
 }
 
-/// Writes the gap between two passages. It is whitespace, unless a segment boundary there split a paragraph or a word.
+/// Appends the separator between two passages, given the source text `between` them: nothing if they are adjacent, a
+/// line end if a single line break separates them, and otherwise a space.
 fn push_gap(folded: &mut FoldedText, number: usize, between: Option<&str>) {
     match between.map(|between| between.trim_matches([' ', '\t'])) {
         Some("") if between.is_some_and(str::is_empty) => {}

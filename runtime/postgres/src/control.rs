@@ -38,7 +38,7 @@ const WRITE: &str = "
         INSERT INTO anthill.audit SELECT new.* FROM unnest($13, $14, $15, $16, $17, $18, $19, $20, $21) new, written)
     SELECT outcome FROM attempt";
 
-/// The number of ids in `PgControl::settled` at which they are deleted in one batch.
+/// The number of write ids that accumulate in `PgControl::settled` before they are deleted in one batch.
 const SETTLED_MAX: usize = 256;
 
 /// The control store of a cluster.

@@ -2,8 +2,8 @@
 //!
 //! An archive is untrusted, and is read twice. The first pass writes nothing: it checks names and sizes and resolves
 //! links against the archive's own names, never against the file system. The second pass delivers the content of the
-//! files that the caller selected. Callers therefore create only regular files, and a link can precede its target or
-//! point to a hidden file.
+//! files that the caller selected. A link is delivered as its target's content, so callers create only regular files.
+//! The target may come later in the archive, or be a file that the caller did not select.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Seek};

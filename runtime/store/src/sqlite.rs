@@ -233,8 +233,8 @@ impl SqliteStore {
         Ok(damage)
     }
 
-    /// Whether the store was opened with a valid clean-shutdown marker: it is large, was closed without known
-    /// damage, and its journal has not changed since.
+    /// Whether the store was opened with a valid clean-shutdown marker. Only a large store that closes without known
+    /// damage writes the marker, and any later change to the journal invalidates it.
     pub fn was_closed_cleanly(&self) -> bool {
         self.writable.as_ref().is_some_and(|owner| owner.was_clean)
     }

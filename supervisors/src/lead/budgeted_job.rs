@@ -227,8 +227,8 @@ impl BudgetedJob {
         }
     }
 
-    /// Sets a task's limits to its plan node's budget, counted from the start of its current work, minus the cost of
-    /// its subtasks.
+    /// Sets a task's limits to its plan node's budget minus the cost of its subtasks. Spending from before the task was last
+    /// reopened does not count against them.
     fn open_task_account(&mut self, task_id: TaskId) {
         let Some((_, node)) = self.state.node_of(task_id) else {
             return;

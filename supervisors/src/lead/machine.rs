@@ -237,9 +237,9 @@ impl<B: MutantConfig> Lead<B> {
         self.journal.inheritance = inheritance;
     }
 
-    /// Whether a task may reuse the work of earlier jobs and offer its own to later ones. A shadow never may,
-    /// because its own work must be measured and stay hidden. A fork's task may only if its counterpart in
-    /// the parent reused earlier work.
+    /// Whether a task may reuse the work of earlier jobs and offer its own to later ones. Always false for a shadow, whose
+    /// work must be measured and stay hidden. In a fork, true only if the corresponding task in the parent reused earlier
+    /// work.
     pub fn shares_work(&self, task_id: TaskId) -> bool {
         let job = &self.journal.job;
         !job.job_id.is_shadow() && (job.fork().is_none() || self.journal.inheritance.was_reused(task_id))

@@ -72,8 +72,8 @@ impl BundleCache {
         })
     }
 
-    /// Loads the bundle of a job that is about to be submitted, and returns the spec as it will be journaled. The spec
-    /// of a job without agents refers to no stored bundle.
+    /// Loads the bundle of a job that is about to be submitted, and returns the spec as it will be journaled. If the job's
+    /// own plan needs no agents, the spec is returned unchanged instead of being bound to the stored bundle.
     pub(crate) async fn load_for_new_job(
         &self,
         spec: Arc<JobSpec>,

@@ -34,7 +34,7 @@ const RECEIPTS_MAX: usize = 16_384;
 /// Maximum number of jobs reported per start.
 const JOBS_MAX: usize = 64;
 
-/// The replay stops until the next start once this many reports have failed.
+/// Number of failed outcome reports after which the replay gives up. It runs again when the node next starts.
 const DROPPED_MAX: u32 = 3;
 
 /// The time for which a stopping node waits for the replay. A process that runs one short job may otherwise

@@ -101,7 +101,8 @@ pub struct RelayedCall {
     pub reason: String,
     /// The tool's effect.
     pub effect: EffectClass,
-    /// The caller's ancestor tasks in the child, each with its run.
+    /// The caller's ancestor tasks in the child job. Each is paired with the first step number of its current run, as in
+    /// `run`.
     pub above: Vec<(TaskId, u32)>,
     /// The time at which the caller is cancelled, if it or an ancestor has a deadline.
     pub until: Option<Timestamp>,

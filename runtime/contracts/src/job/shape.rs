@@ -46,7 +46,7 @@ pub struct Width {
     /// other role writes its own. Default: the node's role.
     #[serde(default)]
     pub judge: Option<String>,
-    /// Whether the attempts take turns through the role's or job's models, instead of being routed.
+    /// Whether attempts are assigned the role's or job's models in round-robin order, bypassing model routing.
     #[serde(default)]
     pub each_model: bool,
     /// How long a cancelled attempt's model call may continue, so that it is charged at its real cost. Default: `30s`.

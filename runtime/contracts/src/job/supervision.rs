@@ -1,5 +1,5 @@
-//! Settings with which a team's lead supervises its members (the subtasks that it delegates), and the
-//! restarts that a job's journal records.
+//! Settings for how a delegating agent supervises its subtasks (its team members), and the restarts recorded in a job's
+//! journal.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -117,8 +117,8 @@ pub enum WaitRequest {
         /// The last version that the caller knows.
         after: u32,
     },
-    /// A version of a shared artifact that is newer than `after`. A read or change of any artifact that
-    /// completes immediately is also recorded as this request, with `after` set to 0.
+    /// Waits for a version of a shared artifact that is newer than `after`. Artifact reads and changes that complete without
+    /// waiting are also recorded as this variant, with `after` set to 0.
     Artifact {
         /// The artifact's name.
         name: String,

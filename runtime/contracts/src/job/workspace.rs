@@ -84,7 +84,7 @@ impl Default for WorkspaceSpec {
     }
 }
 
-/// `true` for a workspace with the default settings, or its settings.
+/// Either a boolean (`true` enables a workspace with the default settings) or the workspace's settings.
 #[derive(JsonSchema)]
 #[serde(untagged)]
 #[expect(dead_code, reason = "only its schema is used")]

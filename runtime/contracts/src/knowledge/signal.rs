@@ -188,8 +188,8 @@ impl FactOrigin {
     }
 }
 
-/// The configuration of a run: model family, and the exact model, prompts and tools. Evidence from another class has less
-/// weight, so an upgrade is not mistaken for drift.
+/// Identifies a run's configuration by two hashes: one of the model family, and one of the exact model, prompts and tools.
+/// Evidence gathered under a different configuration has less weight, so an upgrade is not mistaken for drift.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, JsonSchema,
 )]

@@ -72,7 +72,7 @@ pub trait Clock: Send + Sync {
     fn mono(&self) -> Duration;
 }
 
-/// The operating system's clocks. Only the composition root and benchmarks create one.
+/// The operating system's wall and monotonic clocks.
 #[derive(Debug, Clone)]
 pub struct SystemClock {
     start: Instant,

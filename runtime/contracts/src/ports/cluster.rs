@@ -86,7 +86,7 @@ pub struct Heartbeat {
 /// A lease renewal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Renewal {
-    /// The control version that the node has applied.
+    /// The latest version of the cluster's control data (keys, holds and so on) that the node has applied.
     pub applied: u64,
     /// The number of jobs that it runs.
     pub jobs: u64,

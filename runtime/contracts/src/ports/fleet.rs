@@ -24,7 +24,7 @@ pub const MEMBERS_MAX: usize = 64;
 pub struct PeerCard {
     /// The node's number, as in the origins of its facts.
     pub node: u64,
-    /// The numbers of the tenants that the node serves.
+    /// The numeric IDs (name hashes) of the tenants that the node serves.
     pub tenants: BTreeSet<u128>,
     /// The sharing groups that the node has opted in to.
     pub groups: BTreeSet<u32>,
@@ -151,8 +151,8 @@ pub trait Signatures: Send + Sync {
         None
     }
 
-    /// Returns the sharing groups of a node that is restricted to some tenants. An unrestricted node receives
-    /// everything that tenants share anyway.
+    /// Returns the sharing groups that the node's certificates allow. Only relevant for a node that is restricted to some
+    /// tenants, because an unrestricted node receives all shared knowledge.
     fn groups_of(&self, node: u64) -> BTreeSet<u32> {
         let _ = node;
         BTreeSet::new()

@@ -150,7 +150,7 @@ pub struct TaskMessage {
 pub struct MessageResponse {
     /// Whether the answer is not ready yet, in which case the message must be sent again.
     pub pending: bool,
-    /// The line that a program would read, if any.
+    /// The runtime's answer, if any, as the protocol line that it would send to a local program.
     pub answer: Option<Arc<ProtocolLine>>,
 }
 

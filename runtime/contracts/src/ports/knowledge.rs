@@ -139,8 +139,8 @@ pub trait KnowledgeStore: Send + Sync {
         rows_max: usize,
     ) -> BoxFuture<'_, Result<Vec<ReceiptRow>, KnowledgeError>>;
 
-    /// Returns up to `rows_max` receipts of jobs that were issued at or after `from` and have no conclusion yet, newest
-    /// first.
+    /// Returns up to `rows_max` receipts that were issued at or after `from` and have no conclusion yet, newest first.
+    /// Receipts of external agents are excluded.
     fn open_receipts(
         &self,
         from: Timestamp,

@@ -32,7 +32,7 @@ pub struct RolloutRequest {
     pub tenants: BTreeSet<TenantId>,
     /// Increasing percentages of new jobs, each from 1 to 99. After the last one, the candidate gets all jobs.
     pub steps: Vec<u8>,
-    /// Number of the candidate's jobs that must end in a stage before the next one starts.
+    /// Number of jobs on the candidate that must finish during a stage before the rollout advances to the next stage.
     pub jobs: u32,
     /// Percentage by which the candidate's cost per success may exceed the stable version's.
     pub cost_tolerance_percent: u32,

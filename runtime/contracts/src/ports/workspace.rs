@@ -119,7 +119,7 @@ pub struct SandboxView {
 pub const WITHOUT_VIEW: &str = "commands run in a copy at another path, without loopback, local sockets or `/dev/shm`; of ignored \
     directories they see only `.venv` and `node_modules`, read-only";
 
-/// A failure to start a program in a view.
+/// A failure to start a program in a [`SandboxView`].
 #[derive(Debug)]
 pub enum StartError {
     /// The view cannot be created, for this reason.

@@ -55,8 +55,8 @@ pub struct TriggerConfig {
     /// The idle time after which a conversation that the trigger creates is deleted, such as `30d`. By default it is kept. Since 0.1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep: Option<Millis>,
-    /// The handling of a webhook's message during a turn: `queue`, the default, `steer`, `interrupt`, or `reject`,
-    /// which skips the event. Since 0.1.
+    /// What to do with a webhook's message if the conversation is in the middle of a turn: `queue` (the default), `steer`,
+    /// `interrupt` or `reject` (skips the event). Since 0.1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub if_busy: Option<IfBusy>,
 }

@@ -477,8 +477,8 @@ fn restrict_workspace(caller: &Caller, spec: &mut JobSpec) -> Result<(), UserErr
     Ok(())
 }
 
-/// Rejects a workspace in which a pushed bundle would run commands. Without a workspace, its roles are not offered
-/// `bash`.
+/// Rejects a job that has a workspace and a pushed bundle in which a role uses the built-in `bash` tool. A job without a
+/// workspace passes, because its roles are not offered `bash`.
 fn check_commands(spec: &JobSpec) -> Result<(), UserError> {
     let (Some(_), Some(BundleRef::Folder(path))) = (&spec.workspace, &spec.bundle) else {
         return Ok(());

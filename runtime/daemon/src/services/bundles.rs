@@ -114,7 +114,7 @@ pub(crate) struct PushedBundleVersions {
     /// All versions, oldest first.
     pub(crate) all: Vec<BundleVersion>,
     pub(crate) in_use: BundleVersion,
-    /// Whether the name can be rolled back.
+    /// Whether the bundle has an earlier version to roll back to.
     pub(crate) has_earlier: bool,
 }
 

@@ -170,7 +170,7 @@ struct OpenTable {
 enum HeaderState {
     #[default]
     Empty,
-    /// One unmarked row has been read. The next row decides whether it is the header.
+    /// The first row has been read, and its markup does not say whether it is a header. The next row decides that.
     FirstRow(Vec<String>),
     /// The labels of the preceding rows, which were marked as a header.
     Header(Vec<String>),

@@ -40,7 +40,7 @@ pub(super) struct McpSession {
     lost: Vec<(usize, StepRow)>,
     /// The number of the job's successful calls, including the ones on this connection.
     calls: usize,
-    /// The position from which the lost calls were repeated.
+    /// The step position from which the calls in `lost` were replayed on this connection to restore the server's state.
     restored_from: Option<usize>,
     /// The tasks that were notified of a lost session, until their model has responded to the notice.
     notified: BTreeSet<TaskId>,

@@ -9,7 +9,8 @@ use super::failure::{AttemptFailure, ProviderErrorBody, ResponseProgress};
 use super::sse::{ERROR_EVENT, SseEvent};
 use super::usage::ReportedUsage;
 
-/// Maximum number of blocks or items in one response, which allows reasoning and text before each tool call.
+/// Maximum number of blocks or items in one response: three per tool call, for its reasoning, its text and the call
+/// itself.
 pub(crate) const BLOCKS_MAX: usize = 3 * CALLS_MAX;
 
 /// Assembles a response from a protocol's events.

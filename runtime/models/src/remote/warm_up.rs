@@ -29,8 +29,8 @@ const PREFIXES_MAX: usize = 1024;
 pub(super) struct WarmUps(Mutex<BTreeMap<Digest, (Duration, watch::Receiver<bool>)>>);
 
 impl WarmUps {
-    /// Waits until a request may be sent, and returns the delta sink to use for it. The sink of the first
-    /// request with a prefix releases the waiting requests on its first delta or when dropped.
+    /// Waits until a request may be sent, and returns the delta sink to use for it. Requests with the same prompt
+    /// prefix wait for the first of them, until its sink receives a delta or is dropped, or for at most `WAIT_MAX`.
     pub(super) async fn wait(&self, request: &ModelRequest, now: Duration, deltas: DeltaSink) -> DeltaSink {
         let Some(prefix) = prefix_hash(request) else {
             return deltas;

@@ -44,8 +44,8 @@ enum TerminationStatus {
     Alive,
     /// A kill was requested. If the child still finishes starting, it is killed again.
     KillRequested,
-    /// Its task has finished, but ractor has not reported the exit yet. ractor's report should arrive before
-    /// the next wake-up.
+    /// The child's task has finished, but ractor has not reported its exit reason yet. The supervisor checks once more,
+    /// and treats the child as killed if there is still no report.
     AwaitingReason,
 }
 

@@ -47,7 +47,7 @@ pub struct ExplainQuery {
     pub run: u64,
     /// The models between which the run would be routed.
     pub models: Vec<ModelOption>,
-    /// Minimum success rate for a model to be chosen for its cost.
+    /// Minimum success rate that a model must reach before the router considers its cost.
     pub quality_min: Quality,
     /// The class of evidence that would score the work.
     pub judge: EvidenceClass,

@@ -26,7 +26,7 @@ const Z_95: f64 = 1.96;
 /// A decayed run count below this is treated as zero.
 const RUNS_MIN: f64 = 1.0 / 64.0;
 
-/// A signal with at most this many runs counts as novel. It is the number of exposures that a signal on probation gets.
+/// A signal with at most this many runs in total counts as novel in [`novelty`].
 pub const NOVELTY_RUNS_MAX: u32 = 24;
 
 /// The limit on the mean log odds that a signal is assumed to add.

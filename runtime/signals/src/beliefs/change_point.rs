@@ -13,9 +13,9 @@ use crate::facts::fact::ScopeId;
 /// Minimum number of recent runs of the siblings for the test.
 const RUNS_MIN: f64 = 2.0;
 
-/// After a change, a scope is not tested again until the ratio of all its runs to its recent runs reaches
-/// this value, so that one change counts once. This takes one to three fast half-lives if no runs follow, and
-/// seven to ten if they continue at the same rate.
+/// The cooldown after a scope change, so that one change is detected only once: the scope is not tested again until its
+/// slowly decaying run count is this many times its quickly decaying one. This takes one to three fast half-lives if no runs
+/// follow, and seven to ten if runs continue at the same rate.
 const COOLDOWN_RATIO: f64 = 8.0;
 
 /// The amount by which a sibling's recent outcomes fall short of the prediction from its earlier runs, and its sampling

@@ -15,7 +15,7 @@ use crate::facts::fixed;
 use crate::facts::replica::Replica;
 use crate::params::Params;
 
-/// Minimum number of runs of an origin at a key for its mean to be compared.
+/// Minimum number of runs in an origin's evidence cell for its mean to be compared with those of other origins.
 const RUNS_MIN: f64 = 2.0;
 
 /// Sums over the keys of one scope, for the estimator of `DerSimonian` and Laird (1986).

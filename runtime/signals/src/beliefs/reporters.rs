@@ -184,7 +184,8 @@ impl ReporterScreen {
 }
 
 impl ReporterPool {
-    /// Updates a key's tallies. Returns the counted reports of the keys that are now distrusted.
+    /// Adds a report's claims to an API key's tallies, and periodically judges all keys again. Returns the reports to
+    /// retract: those that were accepted earlier from keys that are now distrusted.
     fn record(&mut self, key: u64, claims: &[(SignalId, f64)], now: u64) -> Vec<ReportedOutcome> {
         self.at = now;
         if self.size >= TALLIES_MAX {

@@ -61,7 +61,7 @@ pub struct Shrinkage {
 #[derive(Debug, Clone, PartialEq, Default)]
 struct ScopeFamily {
     tau2: f64,
-    /// The evidence by signal, and by the bundle class for which it is read.
+    /// Each signal's evidence, as weighted for a run of the given bundle class.
     members: BTreeMap<(SignalId, BundleClass), FamilySignal>,
     /// The weight, from 0 to 1, with which each scope is treated as an outlier, by bundle class; see [`OUTLIER_PRIOR`].
     outlier_weights: BTreeMap<(ScopeId, BundleClass), f64>,

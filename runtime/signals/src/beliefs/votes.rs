@@ -41,8 +41,9 @@ pub fn has_drifted(reader: &EvidenceReader<'_>, signal: SignalId, scope: ScopeId
     deviates(reader, signal, scope, drift_threshold(reader, signal, scope))
 }
 
-/// Returns the z-score above which the reader votes on its own evidence. It is lower if a sibling has drifted recently,
-/// since the cause may affect others, and lowest during an alarm, since a change is then certain.
+/// Returns the z-score above which this node treats a signal as drifted and votes for a new regime. It is lower if another
+/// signal in the scope has drifted recently, since they may share the cause, and lowest during a drift alarm, since a change
+/// is then certain.
 fn drift_threshold(reader: &EvidenceReader<'_>, signal: SignalId, scope: ScopeId) -> f64 {
     let params = reader.context.params;
     if reader.context.view.is_alarmed() {

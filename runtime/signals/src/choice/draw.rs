@@ -50,7 +50,7 @@ impl SamplingSeed {
     }
 }
 
-/// Seeds a task that has no content other than its ID.
+/// Derives the sampling seed from a task's ID, for a task that has no content to derive it from.
 impl From<TaskId> for SamplingSeed {
     fn from(task: TaskId) -> Self {
         Self(*task.as_bytes())

@@ -53,8 +53,8 @@ pub(crate) fn signature_ranges(text: &str) -> impl Iterator<Item = Range<usize>>
     })
 }
 
-/// Splits a line before each header. A prompt may precede the first header, and a document's passage has all of them on
-/// one line.
+/// Splits a line before each e-mail header in it. Headers can start mid-line: a prompt may precede the first one, and a
+/// passage quoted from a document has all of its headers on one line.
 fn split_headers(line: &str) -> Vec<&str> {
     const FIRST: [&str; 4] = ["From: ", "Received: ", "Return-Path: ", "Delivered-To: "];
     const LATER: [&str; 4] = ["To: ", "Cc: ", "Date: ", "Subject: "];

@@ -12,8 +12,8 @@ use zip::{CompressionMethod, ZipReadOptions};
 use super::sparse::SparseAttributes;
 use super::{MemberKind, TAR_BLOCK_BYTES, invalid, invalid_name, tree};
 
-/// Maximum number of bytes between two files of a tar archive. They are long names and other attributes,
-/// which the `tar` crate holds in memory.
+/// Maximum size of the metadata between two files of a tar archive, such as long names, in bytes. The `tar` crate holds
+/// this metadata in memory.
 pub(super) const ATTRIBUTES_BYTES_MAX: u64 = 64 * 1024;
 
 /// Maximum total padding after the tar archives in a gzip stream, in bytes. `tar` pads to a whole record, 10 KiB by

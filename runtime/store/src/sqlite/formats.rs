@@ -4,7 +4,7 @@ use anthill_contracts::ports::store::StoreError;
 
 use crate::sqlite::directory::{CONTROL_FILE, JOURNAL_FILE, KNOWLEDGE_FILE, VIEWS_FILE};
 
-/// A database of the data directory, and its newest format that this version supports.
+/// A database file in the data directory, and the newest format number that this build supports for it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct DatabaseFormat {
     pub(crate) file: &'static str,

@@ -51,11 +51,11 @@ const CACHED_JOBS_MAX: usize = 1_024;
 /// Minimum time for which an unused fold stays cached.
 const CACHE_IDLE_MIN: Duration = Duration::from_secs(5);
 
-/// The time for which an unused fold stays cached, per task of its job. Larger jobs stay cached longer,
-/// because they take longer to fold again.
+/// An unused fold stays cached for this time multiplied by its job's task count, or for `CACHE_IDLE_MIN` if that is
+/// longer. Larger jobs take longer to fold again.
 const CACHE_IDLE_PER_TASK: Duration = Duration::from_millis(1);
 
-/// Delay before a failed round is retried.
+/// Delay before the projector retries a batch of frames that it failed to project.
 const RETRY_WAIT: Duration = Duration::from_secs(3);
 
 /// Maximum size of a `views.db` whose pages are checked when it is opened. A daemon checks a larger one in the background.

@@ -142,7 +142,7 @@ struct SweepPage {
     referenced: Vec<Digest>,
     bytes: u64,
     is_last: bool,
-    /// The error, if the references of one of the frames could not be determined.
+    /// Set if it could not be determined which blobs one of the frames references.
     damage: Option<StoreError>,
 }
 

@@ -202,7 +202,7 @@ pub struct QueryArguments {
     /// Model that would run the task; evidence from other models has less weight
     #[arg(long, value_name = "PROVIDER/NAME", default_value_t)]
     pub model: ModelName,
-    /// Minimum success rate at which a model is chosen for its cost
+    /// Minimum success rate; the cheapest model that reaches it is chosen
     #[arg(long, value_name = "SHARE", default_value = "0.8")]
     pub quality_min: QualityFlag,
     /// Include only signals visible to this tenant [default: all that you can access]

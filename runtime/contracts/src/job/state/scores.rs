@@ -1,4 +1,4 @@
-//! Job scores: from known answers for documents that have them, and otherwise from checks.
+//! Job scores. A document is scored against its known answers if it has any, and by the checks otherwise.
 
 use std::collections::BTreeSet;
 

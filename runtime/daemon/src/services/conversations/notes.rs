@@ -19,8 +19,8 @@ use crate::services::rows;
 const SPACE: ControlSpace = ControlSpace::UserNotes;
 const NOTES_MAX: usize = 32;
 
-/// A stored note. The last edit wins, so reapplying an edit changes nothing. For the same reason, a deleted note
-/// retains its row.
+/// A stored note. The latest `edit` wins, so reapplying an edit changes nothing. A deleted note remains as a row with empty
+/// text, so that reapplying an older edit cannot restore it.
 #[derive(Serialize, Deserialize)]
 struct StoredUserNote {
     text: String,

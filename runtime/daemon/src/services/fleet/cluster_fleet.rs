@@ -297,7 +297,7 @@ impl ClusterFleet {
         Ok(DrainedNode { node, name, jobs })
     }
 
-    /// Returns the newest membership of the node with this number.
+    /// Returns the cluster node ID under which the node with this fleet number most recently joined.
     fn find_membership(&self, number: u64) -> Option<NodeId> {
         if number == self.enrollment.node {
             return Some(self.cluster.node_id());

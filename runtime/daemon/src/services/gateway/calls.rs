@@ -35,7 +35,7 @@ use crate::services::gc::links::ProvenanceLink;
 /// The command topic for forwarding a call to the node that runs its job.
 pub(super) const CALL: &str = "model call";
 
-/// The delay before watching a job again that has no node.
+/// The delay before a job is watched again after its node has died, while no other node has taken it over yet.
 const REWATCH_DELAY: Duration = Duration::from_millis(500);
 
 /// Maximum number of failed calls under one idempotency key.

@@ -42,8 +42,8 @@ const ROWS: usize = 2;
 /// suspect.
 const SUSPECT_DEATHS: u32 = 3;
 
-/// Maximum number of jobs in the row. A daemon resumes more at once only if `serve.jobs_max` is more than twice this
-/// number.
+/// Maximum number of jobs in the startup record. Resumed jobs use at most half of `serve.jobs_max`, so they exceed this
+/// limit only if that setting is more than twice as large.
 const MARKS_MAX: usize = 1_900;
 
 /// The uptime after which a crash is no longer blamed on the jobs that were resumed at startup.

@@ -303,7 +303,8 @@ impl LocalJobCommands {
         Ok(admitted)
     }
 
-    /// Rejects resuming a job whose tenant may no longer use its inputs or bundle. The owner may resume any job.
+    /// Rejects resuming a job whose tenant may no longer use its inputs or bundle. The check is skipped for the owner of the
+    /// data directory (`Caller::is_owner`).
     pub(super) async fn readmit(&self, job_id: JobId) -> Result<(), UserError> {
         if self.caller.is_owner {
             return Ok(());

@@ -111,8 +111,8 @@ impl CallerKnowledgeControl {
         })
     }
 
-    /// Returns `(None, None)` if a run or role is known to read `scope`. Otherwise returns either the scope
-    /// of the role named `scope` or, if there is no such role, a warning.
+    /// Checks whether anything reads `scope`, and returns `(role_scope, warning)`. Both are `None` if a run or role is known
+    /// to read it. Otherwise, if `scope` is the name of a role, `role_scope` is that role's scope; if not, `warning` is set.
     async fn resolve_unread_scope(
         &self,
         scope: &ScopePath,

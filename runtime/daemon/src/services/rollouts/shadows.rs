@@ -187,7 +187,8 @@ impl Rollouts {
         Ok(report)
     }
 
-    /// Returns a job's side of a report, and all its writes.
+    /// Summarizes one job of a live/shadow pair for the report. Also returns all of the job's writes as (tool, arguments),
+    /// because the summary truncates them.
     async fn report_side(&self, job: &JobRow) -> Result<(ShadowSide, Vec<(String, String)>), StoreError> {
         let all = effects::describe_writes(&*self.deps.store, job.job_id).await?;
         let effects = all

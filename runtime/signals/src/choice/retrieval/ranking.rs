@@ -230,9 +230,9 @@ impl<'a> LessonSearch<'a> {
             .collect()
     }
 
-    /// Extends `own`, the matches outside the template, with weak matches from `general`, the matches of the
-    /// whole task. A lesson that states a right answer qualifies only if the template's tasks have few
-    /// distinct answers.
+    /// Adds weak matches from `general` to `own`. `own` holds the matches for the task's text outside its template, and
+    /// `general` those for the whole text. A lesson that states a correct answer is added only if the tasks that share the
+    /// template have few distinct answers.
     fn with_weak_matches(
         &self,
         mut own: Vec<(SignalId, f64)>,

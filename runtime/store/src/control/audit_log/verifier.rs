@@ -42,7 +42,7 @@ impl ChainVerifier {
         self.last_links.insert(name.to_owned(), link.unwrap_or(previous));
     }
 
-    /// Verifies entries that have no links against their own hashes.
+    /// Verifies entries that are not part of a hash chain, by checking each against its own hash.
     pub(crate) fn verify_unchained<E>(
         entries: impl Iterator<Item = Result<StoredAuditEntry, E>>,
     ) -> Result<AuditLogReport, E> {

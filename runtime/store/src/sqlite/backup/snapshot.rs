@@ -34,7 +34,8 @@ use crate::sqlite::integrity::DATABASES;
 use crate::sqlite::leases::{self, LeaseRow};
 use crate::sqlite::{creation, frames, schema};
 
-/// Maximum number of times that the databases are pinned.
+/// Maximum number of attempts at a consistent snapshot. An attempt fails if garbage collection removes a referenced
+/// file before it is copied.
 const ATTEMPTS_MAX: usize = 20;
 
 /// A summary of a copied data directory.

@@ -170,7 +170,7 @@ impl<B: MutantConfig> Lead<B> {
             .collect()
     }
 
-    /// Returns the calls of a task's current run that have no step yet.
+    /// Returns the tool calls in a task's current run (one round of one attempt) whose step has not been recorded yet.
     pub(crate) fn open_calls_of_run(&self, task_id: TaskId) -> BTreeSet<ToolCallId> {
         let calls = self.journal.job.calls.of_task(task_id);
         let open = calls.filter(|entry| self.is_in_current_run(entry) && !self.has_step(entry));

@@ -61,7 +61,7 @@ fn is_shared(entry: &LedgerEntry, is_interrupted: bool) -> bool {
         || entry.is_in_effect() && entry.undoes.is_none() && (is_interrupted || entry.once.is_some())
 }
 
-/// The shared writes of other turns that a new write might duplicate with different arguments.
+/// Writes from the conversation's other turns, tracked to detect a new write that may repeat one with different arguments.
 #[derive(Debug, Default)]
 pub(crate) struct TurnHistory {
     in_doubt: Vec<LedgerEntry>,

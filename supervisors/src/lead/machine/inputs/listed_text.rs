@@ -1,4 +1,5 @@
-//! The extracted text of a listed document, by reference and in memory.
+//! Types for the extracted text of an input document: a reference to it ([`ListedText`]) and the loaded text
+//! ([`LoadedText`]).
 
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::AgentFailure;

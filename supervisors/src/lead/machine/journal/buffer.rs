@@ -298,8 +298,8 @@ impl JournalBuffer {
         ));
     }
 
-    /// Charges the worst case of the sent model calls whose outcome no agent will report, for the task `of` or else for
-    /// all tasks.
+    /// Charges the worst-case cost of each model call that was sent but whose outcome no agent will report. Covers only the
+    /// task `of` if it is set, and all tasks otherwise.
     pub(crate) fn charge_lost_calls(&mut self, of: Option<TaskId>) {
         let ledger = &self.job.ledger;
         let lost: Vec<_> = ledger

@@ -38,8 +38,8 @@ pub(crate) struct Invalidator<'a> {
 }
 
 impl JournalBuffer {
-    /// Journals the objections inherited from a fork's parent for a task that is about to start, and for its ensemble
-    /// node.
+    /// Before a forked job's task starts, journals the objections that a person raised against it in the parent job. Does the
+    /// same for the ensemble node that owns the task.
     pub(crate) fn inherit_objections(&mut self, task_id: TaskId) {
         if self.inheritance.objections.is_empty() {
             return;

@@ -199,7 +199,8 @@ impl<B: MutantConfig> Lead<B> {
         true
     }
 
-    /// Launches a `map` node with the list that was read for it, or else with the items from its own source.
+    /// Launches a `map` node. Its items are `found` if they come from another node's output, and come from `map_items`
+    /// otherwise.
     fn launch_map(&mut self, index: usize, node: &PlanNode, found: FoundList) -> bool {
         let state = &self.journal.job.nodes[index];
         if let Some(Err(detail)) = found {

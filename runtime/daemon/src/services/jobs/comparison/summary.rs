@@ -1,5 +1,5 @@
-//! The comparable summary of a job: a list of strings for each aspect and part. The comparison does not
-//! interpret the strings, so it covers everything in them, including the whole of long texts.
+//! Summarizes a job for comparison with another. The summary maps each aspect (such as the goal or the plan) and optional
+//! part (a role or plan node) to a list of strings. The strings are compared verbatim and in full, however long they are.
 
 use std::collections::{BTreeMap, BTreeSet};
 
