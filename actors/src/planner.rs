@@ -100,7 +100,7 @@ pub struct PlanContext<'a> {
 }
 
 /// Builds the work order for writing a plan or revising a failed one.
-pub fn plan_order(spec: &JobSpec, roles: &Arc<Roles>, context: PlanContext<'_>) -> WorkOrder {
+pub fn planner_work_order(spec: &JobSpec, roles: &Arc<Roles>, context: PlanContext<'_>) -> WorkOrder {
     let bundle = roles.bundle();
     let documents = context.documents;
     let default = bundle.plans.get(bundle.default_plan(documents));

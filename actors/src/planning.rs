@@ -14,7 +14,7 @@ use anthill_contracts::knowledge::signal::Receipt;
 use futures::future::BoxFuture;
 
 use crate::agent::AgentEvent;
-use crate::planner::{PlanContext, parse_plan, plan_order};
+use crate::planner::{PlanContext, parse_plan, planner_work_order};
 use crate::step_agent::{
     AgentAnswer, AgentHistory, AgentPorts, Behavior, ComposeResult, PreparedWork, replay,
 };
@@ -46,7 +46,7 @@ impl Behavior for PlannerTask {
                 failures: &self.failures,
                 plan: self.plan.as_ref(),
             };
-            let order = plan_order(&self.spec, &ports.roles, context);
+            let order = planner_work_order(&self.spec, &ports.roles, context);
             let prompts = order.with_signals(self.receipt.as_ref()).into_prompts()?;
             let replay = replay(self, ports, &self.past, prompts).await?;
             Ok(PreparedWork::CallModel { replay })

@@ -76,7 +76,7 @@ pub use external::DerivedLesson;
 pub use handle::KnowledgeHandle;
 use maintenance::{MaintenanceSchedule, SurveyResult};
 pub use persistence::{claim_node_number, node_number};
-pub use receipts::{ReceiptExpiry, collect_receipts};
+pub use receipts::{ReceiptExpiry, delete_expired_receipts};
 pub use replication::ReplicationArguments;
 pub use verdicts::{JudgedRun, VerdictContext};
 

@@ -27,7 +27,7 @@ pub struct ReceiptExpiry {
 ///
 /// A corrupt or external receipt has no job, so only its age matters. `gone_among` is called once per page,
 /// and returns which of the given jobs no longer exist.
-pub async fn collect_receipts<F: Future<Output = Result<BTreeSet<JobId>, UserError>>>(
+pub async fn delete_expired_receipts<F: Future<Output = Result<BTreeSet<JobId>, UserError>>>(
     store: &dyn KnowledgeStore,
     expiry: &ReceiptExpiry,
     gone_among: impl Fn(Vec<JobId>) -> F,

@@ -392,7 +392,7 @@ fn several_readers_may_feed_one_writer() {
 fn the_planner_prompt_has_a_valid_example() {
     for documents in [1, 5] {
         let refused = ["too many\nnodes".to_owned()];
-        let order = plan_order(
+        let order = planner_work_order(
             &spec(),
             roles(),
             PlanContext {

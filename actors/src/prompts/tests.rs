@@ -23,7 +23,7 @@ use anthill_contracts::ports::tool::{
 use serde_json::{Value, json};
 
 use super::*;
-use crate::planner::{PlanContext, plan_order};
+use crate::planner::{PlanContext, planner_work_order};
 use crate::testing::{Pages, node, plan, roles, spec};
 
 mod rows;
@@ -245,7 +245,7 @@ fn samples() -> Vec<(&'static str, ModelRequest)> {
         ("critic", request(&judging(findings), &[])),
         (
             "planner",
-            request(&plan_order(&spec(), roles(), ground(&refused)), &[]),
+            request(&planner_work_order(&spec(), roles(), ground(&refused)), &[]),
         ),
     ]
 }
@@ -300,7 +300,7 @@ fn every_prompt_matches_its_golden_file() {
 #[test]
 fn planner_prompt_v1_never_changes() {
     let refused = ["`a` needs `b`, which is no node of the plan".to_owned()];
-    let order = plan_order(&spec(), &roles().as_of(PromptVersion::V1), ground(&refused));
+    let order = planner_work_order(&spec(), &roles().as_of(PromptVersion::V1), ground(&refused));
     assert_eq!(
         page(&request(&order, &[])),
         include_str!("../../../tests/golden/prompts/v1/planner.txt")

@@ -16,7 +16,7 @@ use anthill_contracts::ports::cluster::StoreFuture;
 use anthill_contracts::ports::files::{FileFilter, FileKey, FileKind, FileStore, StoredFile};
 use anthill_contracts::ports::services::Upload;
 use anthill_contracts::ports::store::StoreError;
-use anthill_store::{DirectoryFiles, UploadDraft};
+use anthill_store::{DirectoryFiles, StagedUpload};
 use tokio::sync::Mutex;
 use tokio_postgres::Row;
 
@@ -62,7 +62,7 @@ pub struct PgFiles {
 
 /// A downloaded item that matches its digest.
 enum DownloadedFile {
-    Upload(UploadDraft),
+    Upload(StagedUpload),
     Bundle(Blob),
 }
 
@@ -194,7 +194,7 @@ impl PgFiles {
         Err(StoreError::Corrupt { detail })
     }
 
-    async fn install(&self, tenant: TenantId, draft: UploadDraft) -> Result<Upload, StoreError> {
+    async fn install(&self, tenant: TenantId, draft: StagedUpload) -> Result<Upload, StoreError> {
         let installing = self
             .cache
             .run_blocking(move |folder| folder.install(&tenant, &draft, None));

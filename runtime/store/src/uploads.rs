@@ -179,13 +179,13 @@ impl UploadFolder {
 
     /// Unpacks the visible files of an archive, and the ignore rules that a workspace needs, into a draft. Blocks on
     /// disk I/O.
-    pub fn unpack(&self, archive: &mut (impl Read + Seek)) -> Result<UploadDraft, StoreError> {
+    pub fn unpack(&self, archive: &mut (impl Read + Seek)) -> Result<StagedUpload, StoreError> {
         let draft = DraftDir(self.next_temp_path()?);
         let unpacked = UnpackedFiles::from_archive(archive, &draft.0)?;
         if unpacked.files.is_empty() {
             return Err(invalid("it contains no file that a job can read"));
         }
-        Ok(UploadDraft { draft, unpacked })
+        Ok(StagedUpload { draft, unpacked })
     }
 
     /// Returns the content of a file, or a tar archive of the files in a directory. Blocks on disk I/O.
@@ -213,7 +213,7 @@ impl UploadFolder {
     pub fn install(
         &self,
         tenant: &TenantId,
-        UploadDraft { draft, unpacked }: &UploadDraft,
+        StagedUpload { draft, unpacked }: &StagedUpload,
         bytes_max: Option<u64>,
     ) -> Result<Upload, StoreError> {
         let digest = unpacked.digest();
@@ -339,12 +339,12 @@ impl Drop for DraftDir {
 }
 
 /// An unpacked upload that is not stored yet. Dropping it removes its files.
-pub struct UploadDraft {
+pub struct StagedUpload {
     draft: DraftDir,
     unpacked: UnpackedFiles,
 }
 
-impl UploadDraft {
+impl StagedUpload {
     /// Returns the hash of the files and their names.
     pub fn digest(&self) -> Digest {
         self.unpacked.digest()

@@ -45,9 +45,9 @@ pub(super) struct PlainCalls {
 }
 
 /// The exclusive right to make a job's model call. Only one request gets it.
-pub struct CallClaim(oneshot::Sender<CallClient>);
+pub struct CallClaim(oneshot::Sender<PlainCallRequest>);
 
-struct CallClient {
+struct PlainCallRequest {
     question: Box<AskRequest>,
     deltas: DeltaSink,
     replied: oneshot::Sender<Result<Box<AskReply>, UserError>>,
@@ -63,7 +63,7 @@ impl CallClaim {
     ) -> impl Future<Output = Result<AskReply, UserError>> + Send + 'static {
         let (replied, reply) = oneshot::channel();
         // If the run has ended, this drops the reply sender, so the future returns an error.
-        drop(self.0.send(CallClient {
+        drop(self.0.send(PlainCallRequest {
             question,
             deltas,
             replied,
@@ -151,13 +151,13 @@ struct CallRun {
 }
 
 impl CallRun {
-    async fn run(mut self: Box<Self>, client: oneshot::Receiver<CallClient>) {
+    async fn run(mut self: Box<Self>, client: oneshot::Receiver<PlainCallRequest>) {
         let client = tokio::select! {
             client = tokio::time::timeout(CLIENT_WAIT, client) => client.ok().and_then(Result::ok).ok_or_else(client_gone_error),
             () = self.slot.wait_stopped() => Err(PlainCallError::Stopped),
         };
         let (outcome, replied) = match client {
-            Ok(CallClient {
+            Ok(PlainCallRequest {
                 question,
                 deltas,
                 replied,

@@ -61,7 +61,7 @@ async fn only_receipts_of_deleted_jobs_are_collected() {
                 .filter(|job_id| *job_id == JobId::new(1, 0))
                 .collect()))
         };
-        let expected = collect_receipts(&store, &ReceiptExpiry::default(), gone_among, true)
+        let expected = delete_expired_receipts(&store, &ReceiptExpiry::default(), gone_among, true)
             .await
             .expect("they are read");
         assert_eq!(
@@ -70,7 +70,7 @@ async fn only_receipts_of_deleted_jobs_are_collected() {
             "{per_ms} a millisecond"
         );
         assert_eq!(
-            collect_receipts(&store, &ReceiptExpiry::default(), gone_among, false).await,
+            delete_expired_receipts(&store, &ReceiptExpiry::default(), gone_among, false).await,
             Ok(expected)
         );
         assert_eq!(jobs().await, vec![JobId::new(1, 1); 1255]);
@@ -96,7 +96,7 @@ async fn expiry_spares_exempt_jobs_and_tolerates_corrupt_receipts() {
         before: Timestamp(100),
         exempt: BTreeSet::from([exempt]),
     };
-    let collected = collect_receipts(&store, &expiry, |_| ready(Ok(BTreeSet::new())), false).await;
+    let collected = delete_expired_receipts(&store, &expiry, |_| ready(Ok(BTreeSet::new())), false).await;
     assert_eq!(collected.map(|(receipts, _)| receipts), Ok(50 + 1));
     let runs = exposed_runs(&store, &[signal]).await.expect("they are read");
     let of_exempt = runs.iter().filter(|run| run.job_id == exempt).count();

@@ -10,7 +10,7 @@ use super::{
     answering, finding, ground, judging, manifest, passage, reading, reading_of, rejected, reply, request,
     writing,
 };
-use crate::planner::plan_order;
+use crate::planner::planner_work_order;
 use crate::prompts::*;
 use crate::testing::{roles, spec};
 
@@ -92,7 +92,7 @@ pub(super) fn samples() -> Vec<(&'static str, ModelRequest)> {
         ),
         (
             "planner_shown",
-            plan_order(&spec(), roles(), ground(&[])).with_signals(Some(&receipt)),
+            planner_work_order(&spec(), roles(), ground(&[])).with_signals(Some(&receipt)),
         ),
     ];
     orders.map(|(name, order)| (name, request(&order, &[]))).to_vec()

@@ -684,7 +684,7 @@ fn write_archive(inputs: &[InputSpec], out: ChannelWriter) -> io::Result<()> {
         .collect();
     let mut unsent = Vec::new();
     for file in skipped {
-        match extractable_bytes(&sources, &file).map_err(io::Error::other)? {
+        match extractable_file_len(&sources, &file).map_err(io::Error::other)? {
             Some(bytes) => drop(files.insert(file.path, bytes)),
             None => unsent.push(file),
         }
@@ -715,7 +715,7 @@ fn write_archive(inputs: &[InputSpec], out: ChannelWriter) -> io::Result<()> {
 }
 
 /// Returns the length of a file that is not plain text, if its text can be extracted.
-fn extractable_bytes(sources: &FolderSources, file: &SkippedFile) -> Result<Option<u64>, SourceError> {
+fn extractable_file_len(sources: &FolderSources, file: &SkippedFile) -> Result<Option<u64>, SourceError> {
     if !matches!(file.reason, SkipReason::Binary | SkipReason::UnknownEncoding) {
         return Ok(None);
     }

@@ -28,7 +28,7 @@ use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::knowledge::KnowledgeStore;
 use anthill_contracts::ports::operations::{AuditEntry, Collection, CollectionRequest};
 use anthill_contracts::ports::store::{ScrubDepth, StoreError};
-use anthill_knowledge::{KnowledgeHandle, ReceiptExpiry, collect_receipts};
+use anthill_knowledge::{KnowledgeHandle, ReceiptExpiry, delete_expired_receipts};
 use anthill_programs::ProgramHost;
 use anthill_store::Engine;
 use anthill_supervisors::metrics;
@@ -333,7 +333,7 @@ impl Collector {
             self.ensure_leader()?;
             store.sweep().await?
         };
-        let receipts = self.collect_receipts(&gone, dry_run).await?;
+        let receipts = self.delete_expired_receipts(&gone, dry_run).await?;
         collection.bodies = freed.bodies;
         collection.receipts = receipts.0;
         collection.bytes = freed.bytes + bytes + laid_out.1 + receipts.1;
@@ -368,7 +368,7 @@ impl Collector {
 
     /// Deletes the receipts of deleted jobs, and the expired receipts of jobs without a keep marker. Returns their
     /// number and size in bytes.
-    async fn collect_receipts(
+    async fn delete_expired_receipts(
         &self,
         going: &BTreeSet<JobId>,
         dry_run: bool,
@@ -388,7 +388,7 @@ impl Collector {
                 exempt: BTreeSet::from_iter(kept),
             },
         );
-        collect_receipts(&**knowledge, &expiry, gone_among, dry_run).await
+        delete_expired_receipts(&**knowledge, &expiry, gone_among, dry_run).await
     }
 
     /// Sets or releases a job's keep marker, which retains it regardless of its age.

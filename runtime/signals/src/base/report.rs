@@ -208,14 +208,14 @@ impl<'a> ReportBuilder<'a> {
         stats.against_withheld = gain.by_withheld.map(interval);
         stats.novelty = audit::novelty(&self.store.replica, self.now, &self.store.params);
         stats.lag_ms = self.lag_ms();
-        self.count_arms(&mut stats);
+        self.count_runs_by_arm(&mut stats);
         stats.tenants = self.tenants(writers);
         stats
     }
 
     /// Counts the treated and control runs of all top-level scopes, and the regime changes. A scope's sums include its
     /// descendants.
-    fn count_arms(&self, stats: &mut KnowledgeBaseStats) {
+    fn count_runs_by_arm(&self, stats: &mut KnowledgeBaseStats) {
         for scope in self.store.replica.scopes_with_evidence() {
             for (_, cell) in self.store.replica.scope_cells(scope) {
                 let cell = cell.clone().decayed_to(self.now, &self.store.params);

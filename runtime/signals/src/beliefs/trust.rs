@@ -23,7 +23,7 @@ mod bounds;
 mod claims;
 mod consistency;
 
-pub use claims::{ClaimTable, EvidenceClaim, KeyClaims};
+pub use claims::{CellKeyClaims, ClaimTable, EvidenceClaim};
 pub use consistency::{TrustVerdict, judge};
 
 /// One reader's trust in each origin: its weight, and the caps on its claimed runs.

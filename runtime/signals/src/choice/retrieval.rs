@@ -29,7 +29,7 @@ pub use feedback::FeedbackLookup;
 pub use query::{QUERY_BYTES_MAX, SearchQuery, SnapshotMask, TAGS_END};
 pub use ranking::CANDIDATES_MAX;
 pub use vectors::{DIMENSIONS_MAX, Vector};
-pub use words::word_term;
+pub use words::hash_word;
 
 /// Maximum number of actions that a query returns. The most specific scopes come first.
 pub const ACTIONS_MAX: usize = 512;

@@ -7,7 +7,7 @@ use anthill_contracts::ports::tool::EffectClass;
 use serde_json::json;
 
 use super::*;
-use crate::planner::{PlanContext, collapse, expand, parse_plan, plan_order, validate};
+use crate::planner::{PlanContext, collapse, expand, parse_plan, planner_work_order, validate};
 use crate::step_loop::RequestBuilder as _;
 use crate::testing::{self, spec};
 
@@ -111,7 +111,7 @@ fn plan_schema_offers_calls_only_if_tools_exist() {
 #[test]
 fn the_planner_prompt_lists_the_tools() {
     let told = |roles: &Arc<Roles>| {
-        let order = plan_order(&spec(), roles, PlanContext::default());
+        let order = planner_work_order(&spec(), roles, PlanContext::default());
         let prompts = order.into_prompts().expect("the templates can be filled");
         prompts.build_request(&[]).system
     };

@@ -30,14 +30,14 @@ const REQUEST_BYTES_MAX: usize = 1024 * 1024;
 #[derive(Debug, Clone, Default)]
 pub(super) struct DemoCounts {
     /// Model requests, by the name of the sending node.
-    pub(super) nodes: BTreeMap<String, NodeCounts>,
+    pub(super) nodes: BTreeMap<String, NodeRequestCounts>,
     /// The number of refunds per order. The shop does not deduplicate requests.
     pub(super) refunds: BTreeMap<String, u64>,
 }
 
 /// Counts of one node's requests to the mock model.
 #[derive(Debug, Clone, Default, Serialize)]
-pub(super) struct NodeCounts {
+pub(super) struct NodeRequestCounts {
     pub(super) calls: u64,
     /// The tickets that got a reply.
     #[serde(serialize_with = "as_count")]
@@ -131,7 +131,7 @@ async fn respond(
     Ok(response.body(text.into()).unwrap_or_default())
 }
 
-fn count_response(node: &mut NodeCounts, response: &DemoModelResponse) {
+fn count_response(node: &mut NodeRequestCounts, response: &DemoModelResponse) {
     node.calls += 1;
     if let DemoModelResponse::Reply {
         ticket, is_revision, ..

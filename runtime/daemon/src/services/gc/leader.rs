@@ -160,7 +160,7 @@ impl Collector {
         let _round = self.round_lock.lock().await;
         self.resume_after_freeing().await;
         self.collect_programs(false).await?;
-        self.collect_receipts(&BTreeSet::new(), false).await?;
+        self.delete_expired_receipts(&BTreeSet::new(), false).await?;
         self.scrub_databases(false).await;
         Ok(())
     }

@@ -87,7 +87,7 @@ impl Collector {
                 for _ in 0..2 * usize::from(tenant.is_some()) {
                     self.collect_programs(false).await?;
                 }
-                self.collect_receipts(&BTreeSet::new(), false).await?;
+                self.delete_expired_receipts(&BTreeSet::new(), false).await?;
                 self.clear_knowledge(tenant.as_ref(), ScrubDepth::Full).await?;
             }
         }

@@ -183,7 +183,7 @@ impl CallerRollouts {
 
     /// Returns the final state of a configured bundle's rollout after its last stage, once the operator has changed the
     /// configuration.
-    fn configured_bundle_end(&self, rollout: &Rollout) -> Option<(RolloutState, &'static str)> {
+    fn final_state_from_config(&self, rollout: &Rollout) -> Option<(RolloutState, &'static str)> {
         let serve = self.rollouts.deps.serve.now();
         let path = |name: &str| serve.bundles.get(name).map(|entry| &entry.resolved);
         match path(&rollout.candidate) {
@@ -291,7 +291,7 @@ impl RolloutControl for CallerRollouts {
                 let course = require_active(record, &bundle)?;
                 if !course.rollout.is_at_end() {
                     course.advance();
-                } else if let Some((state, why)) = self.configured_bundle_end(&course.rollout) {
+                } else if let Some((state, why)) = self.final_state_from_config(&course.rollout) {
                     course.end(state, why.to_owned());
                 } else {
                     return Err(state_error(course.rollout.status_message()));

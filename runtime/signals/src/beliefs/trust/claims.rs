@@ -35,7 +35,7 @@ pub struct ClaimTable {
 
 /// The claims at one key.
 #[derive(Debug, Clone, Copy)]
-pub struct KeyClaims<'a> {
+pub struct CellKeyClaims<'a> {
     /// Maximum number of runs that one origin's claim counts for at this key.
     pub bound: f64,
     /// The claims, by origin.
@@ -70,9 +70,9 @@ impl ClaimTable {
     }
 
     /// Returns the claims at each key.
-    pub fn keys(&self) -> impl Iterator<Item = KeyClaims<'_>> {
+    pub fn keys(&self) -> impl Iterator<Item = CellKeyClaims<'_>> {
         let starts = std::iter::once(0).chain(self.ends.iter().map(|(_, end)| *end));
-        starts.zip(&self.ends).map(|(start, (bound, end))| KeyClaims {
+        starts.zip(&self.ends).map(|(start, (bound, end))| CellKeyClaims {
             bound: *bound,
             claims: &self.rows[start..*end],
         })

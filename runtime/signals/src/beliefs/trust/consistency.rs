@@ -45,7 +45,7 @@ pub struct TrustVerdict {
 pub fn judge(claims: &ClaimTable, params: &Params) -> Vec<TrustVerdict> {
     let mut weights = initial_weights(claims);
     for _ in 1..params.trust_passes {
-        weights = trimmed_core(&deviations(claims, &weights, OTHERS_MIN), claims.own_index());
+        weights = trimmed_weights(&deviations(claims, &weights, OTHERS_MIN), claims.own_index());
     }
     let verdict = |(place, z): (usize, f64)| {
         let fall = (params.trust_z_none - z) / (params.trust_z_none - params.trust_z_full);
@@ -71,13 +71,13 @@ fn initial_weights(claims: &ClaimTable) -> Vec<f64> {
         .map(|place| f64::from(u8::from(place == own)))
         .collect();
     let from_own = deviations(claims, &alone, RUNS_MIN);
-    let closest = trimmed_core(&from_own, Some(own));
+    let closest = trimmed_weights(&from_own, Some(own));
     let weight = |(weight, z): (f64, f64)| if z > FIRST_POOL_Z { weight } else { 1.0 };
     closest.into_iter().zip(from_own).map(weight).collect()
 }
 
 /// Returns a weight of 1 for the two thirds of origins that agree best and for the reader, and 0 for the rest.
-fn trimmed_core(deviations: &[f64], own: Option<usize>) -> Vec<f64> {
+fn trimmed_weights(deviations: &[f64], own: Option<usize>) -> Vec<f64> {
     let count = deviations.len();
     let mut places: Vec<usize> = (0..count).collect();
     places.sort_by(|a, b| deviations[*a].total_cmp(&deviations[*b]).then(a.cmp(b)));

@@ -74,7 +74,7 @@ impl TaskTemplate {
                 let letters = word.trim_end_matches(|c: char| !c.is_alphanumeric());
                 let is_in_passage = !in_passage[start..start + letters.len().max(1)].contains(&false);
                 start += word.len();
-                (word, words::word_term(letters), is_in_passage)
+                (word, words::hash_word(letters), is_in_passage)
             })
             .collect();
         // A word may occur in all examples only because a shared passage contains it. Its occurrences outside

@@ -177,9 +177,9 @@ fn trigger_requirements_must_match() {
     assert!(!task.finds(&signal));
     task.state.insert("kind".to_owned(), "html".to_owned());
     assert!(task.finds(&signal));
-    signal.trigger.terms = vec![word_term("invoice")];
+    signal.trigger.terms = vec![hash_word("invoice")];
     assert!(!task.finds(&signal), "none of its terms is in the task");
-    signal.trigger.terms.push(word_term("Table"));
+    signal.trigger.terms.push(hash_word("Table"));
     assert!(task.finds(&signal));
 }
 
@@ -324,7 +324,7 @@ fn reinserting_a_signal_updates_visibility_and_terms() {
     signal.share = Visibility::Public;
     index.insert(&Arc::new(signal.clone()), Box::default());
     assert_eq!(task.ask(&index).len(), 1);
-    signal.trigger.terms = vec![word_term("invoice")];
+    signal.trigger.terms = vec![hash_word("invoice")];
     index.insert(&Arc::new(signal), Box::default());
     task.text = "an invoice";
     assert_eq!(task.ask(&index).len(), 1);

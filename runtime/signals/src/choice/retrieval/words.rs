@@ -27,7 +27,7 @@ const STOP_WORDS: &[&str] = &[
 ];
 
 /// Returns the hash of one word, as stored in [`anthill_contracts::knowledge::signal::Trigger::terms`].
-pub fn word_term(word: &str) -> u32 {
+pub fn hash_word(word: &str) -> u32 {
     hash(&Stemmer::create(Algorithm::English).stem(&word.to_lowercase()))
 }
 

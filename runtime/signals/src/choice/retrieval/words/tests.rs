@@ -11,7 +11,7 @@ fn stop_words_are_dropped_and_the_others_stemmed() {
     assert!(STOP_WORDS.is_sorted() && words("the and of a you not only which one").is_empty());
     assert_eq!(
         words("Caching caches, cached!"),
-        [word_term("cache") & !GRAM_BIT; 3]
+        [hash_word("cache") & !GRAM_BIT; 3]
     );
 }
 
