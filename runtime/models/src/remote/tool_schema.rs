@@ -86,7 +86,7 @@ fn add_missing_items(schema: &mut Value) {
                 named.values_mut().for_each(add_missing_items);
             }
             ("anyOf" | "oneOf" | "allOf", Value::Array(parts)) => {
-                parts.iter_mut().for_each(add_missing_items)
+                parts.iter_mut().for_each(add_missing_items);
             }
             ("items" | "additionalProperties", inner) => add_missing_items(inner),
             _ => {}

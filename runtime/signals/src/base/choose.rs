@@ -222,12 +222,11 @@ impl SignalChooser<'_> {
                 matches.push((signal, relevance));
                 continue;
             }
-            considered.push(self.consider(ask, signal, &reader, *reach));
-            if banned.contains(&id)
-                && let Some(known) = considered.last_mut()
-            {
-                known.verdict = SelectionDecision::Quarantined;
+            let mut candidate = self.consider(ask, signal, &reader, *reach);
+            if banned.contains(&id) {
+                candidate.verdict = SelectionDecision::Quarantined;
             }
+            considered.push(candidate);
             signals.push(Arc::clone(signal));
         }
         let mut choice = SignalChoice {

@@ -14,14 +14,14 @@ use anthill_contracts::knowledge::signal::{
 use anthill_contracts::ports::clock::Timestamp;
 
 use super::*;
-use crate::base::{Builtin, KnowledgeBase, KnowledgeInit};
+use crate::base::{BuiltinSignal, KnowledgeBase, KnowledgeInit};
 
 const NOW: u64 = 1_790_000_000_000;
 const SCHEMA: &str = "extract_strategy";
 
 /// Six strategies of which the second is the best one by what is shipped.
 fn base(runs: u16) -> KnowledgeBase {
-    let builtins = (0..6_i16).map(|number| Builtin {
+    let builtins = (0..6_i16).map(|number| BuiltinSignal {
         scope: "read".parse().expect("a scope"),
         polarity: Polarity::Do,
         body: SignalBody::Action {
