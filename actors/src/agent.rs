@@ -20,6 +20,9 @@ use crate::dispatch::{CallIntent, CallOrder};
 
 pub use anthill_contracts::fault::AgentFailure;
 
+/// The start of a crash's detail if the task's own code reported an error and asked to run again.
+pub const HANDLER_FAILED: &str = "its handler failed";
+
 /// The function that an agent performs for its task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum AgentKind {

@@ -14,7 +14,8 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::job::blocker::Blocker;
 use anthill_contracts::job::budget::Dimension;
 use anthill_contracts::job::protocol::{
-    AskReply, AskRequest, ProgramMessage, ProtocolLine, RuntimeMessage, ToolCallRequest, is_within,
+    AskReply, AskRequest, ProgramMessage, ProtocolLine, RuntimeMessage, StepEffect, ToolCallRequest,
+    is_within,
 };
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Clock;
@@ -55,7 +56,7 @@ pub enum WorkerLoss {
 pub struct TaskInbox {
     state: Mutex<TaskInboxState>,
     arrived: Notify,
-    /// Notifies the agent that a model call is queued while others are detached.
+    /// Notifies the agent of a request that it can handle while model calls are detached.
     on_ask: OnceLock<Box<dyn Fn() + Send + Sync>>,
     /// Receives the task's description.
     description: ResponseSlot,
@@ -113,6 +114,8 @@ pub(crate) struct DetachedModelCall {
 #[derive(PartialEq, Eq)]
 enum InboxRequestKind {
     Ask,
+    /// The start of a step that only reads.
+    Read,
     Done(String),
     Progress,
     Fail,
@@ -124,20 +127,27 @@ impl TaskInboxState {
     fn may_handle(&self, kind: &InboxRequestKind, path: &str) -> bool {
         match (kind, self.exclusive.last()) {
             (InboxRequestKind::Done(id), Some(open)) => id == open || self.inner_reads.contains(id),
-            (InboxRequestKind::Ask | InboxRequestKind::Other, Some(open)) => is_within(path, open),
+            (InboxRequestKind::Ask | InboxRequestKind::Read | InboxRequestKind::Other, Some(open)) => {
+                is_within(path, open)
+            }
             _ => true,
         }
     }
 
-    /// Returns the index of the first ready request if it is a model call. Progress messages are skipped.
-    fn next_ask_index(&self) -> Option<usize> {
+    /// Returns the index of the first ready request if it can be handled beside open model calls: another model call, or
+    /// the start or end of a read. Progress messages are skipped.
+    fn next_concurrent_index(&self) -> Option<usize> {
         let is_ready = |request: &InboxRequest| {
             request.kind != InboxRequestKind::Progress
                 && self.may_handle(&request.kind, &request.path)
                 && self.ready_at(request).is_zero()
         };
         let place = self.queue.iter().position(is_ready)?;
-        (self.queue[place].kind == InboxRequestKind::Ask).then_some(place)
+        match &self.queue[place].kind {
+            InboxRequestKind::Ask | InboxRequestKind::Read => Some(place),
+            InboxRequestKind::Done(id) if !self.exclusive.contains(id) => Some(place),
+            _ => None,
+        }
     }
 
     /// Returns the time at which a request becomes ready.
@@ -247,6 +257,7 @@ impl TaskInbox {
         let kind = match program_message {
             Some(ProgramMessage::Done(outcome)) => InboxRequestKind::Done(outcome.id.clone()),
             Some(ProgramMessage::Ask(_)) => InboxRequestKind::Ask,
+            Some(ProgramMessage::Step(step)) if step.effect == StepEffect::Read => InboxRequestKind::Read,
             Some(ProgramMessage::Progress(_)) => InboxRequestKind::Progress,
             Some(ProgramMessage::Fail(_)) => InboxRequestKind::Fail,
             _ => InboxRequestKind::Other,
@@ -304,7 +315,7 @@ impl TaskInbox {
         Box::pin(async move { extract_reply(slot?.wait().await.clone()?.as_deref()) })
     }
 
-    /// Sets the callback that notifies the agent when [`Self::next_ask_index`] has a model call for it.
+    /// Sets the callback that notifies the agent when [`Self::take_concurrent`] has a request for it.
     pub(crate) fn on_ask(&self, tell: Box<dyn Fn() + Send + Sync>) {
         // The callback is set only once, because an inbox has one agent.
         let _ = self.on_ask.set(tell);
@@ -313,7 +324,7 @@ impl TaskInbox {
     fn notify_queued_ask(&self, state: &TaskInboxState) {
         if let Some(tell) = self.on_ask.get()
             && !state.detached.is_empty()
-            && state.next_ask_index().is_some()
+            && state.next_concurrent_index().is_some()
         {
             tell();
         }
@@ -364,10 +375,13 @@ impl TaskInbox {
         let _ = request.slot.set(Ok(Some(Arc::new(line))));
     }
 
-    /// Makes the next request the current one, if it is a model call.
-    pub(crate) fn next_ask(&self) -> Option<Vec<u8>> {
+    /// Makes the next request the current one, if it can be handled beside open model calls. A model call is taken only
+    /// with `may_ask`.
+    pub(crate) fn take_concurrent(&self, may_ask: bool) -> Option<Vec<u8>> {
         let mut state = self.lock_unexpired();
-        let place = state.next_ask_index()?;
+        let place = state
+            .next_concurrent_index()
+            .filter(|place| may_ask || state.queue[*place].kind != InboxRequestKind::Ask)?;
         let request = state.queue.remove(place)?;
         Some(state.current.insert(request).line.clone())
     }

@@ -33,6 +33,10 @@ pub const PROGRAM_STEP_PREFIX: &str = "step:";
 /// The prefix of [`ToolCall::call`] for a tool call with a key. Without a key, the field is empty.
 pub const KEYED_CALL_PREFIX: &str = "key:";
 
+/// Maximum number of recorded model calls that a request is compared with, and of fruitless searches in a row. It equals
+/// the number of calls that can be in flight.
+const SEARCH_MAX: u32 = 64;
+
 /// A recorded request with its answer.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ReplayEntry {
@@ -76,7 +80,7 @@ pub struct ReplayLog {
     pub first_seq: Option<u32>,
     /// The recorded answers, in request order.
     pub answers: Vec<ReplayEntry>,
-    /// The requests with unknown outcomes, which run again instead of being replayed.
+    /// The failed requests that run again instead of being replayed.
     pub repeats: Vec<Digest>,
     /// The writes that took effect or were approved. The last one may have no step yet.
     pub writes: Writes,
@@ -84,6 +88,8 @@ pub struct ReplayLog {
     pub open_calls: BTreeSet<ToolCallId>,
     /// The paths of the model calls made inside other steps, by sequence number.
     pub paths: BTreeMap<u32, String>,
+    /// The writes without effect that run again under new IDs.
+    pub retired: BTreeSet<ToolCallId>,
 }
 
 /// A program's request.
@@ -139,6 +145,8 @@ pub struct ProgramLoop {
     /// The sequence number after the latest replayed step.
     replayed_to: u32,
     has_mismatched: bool,
+    /// The number of searches in a row that found no resembling request.
+    failed_searches: u32,
     /// The steps in flight. Only model calls, and requests inside a step, run concurrently with another step.
     steps: BTreeMap<StepId, StepAction>,
     /// The sequence number of this run's first step, and the number of steps that it has started concurrently with
@@ -168,9 +176,10 @@ impl ProgramLoop {
             writes: record.writes,
             open_calls: record.open_calls,
             paths: record.paths,
-            requested: BTreeSet::new(),
+            requested: record.retired,
             replayed_to: 0,
             has_mismatched: false,
+            failed_searches: 0,
             steps: BTreeMap::new(),
             concurrent: (next_seq, 0),
             stalls: StallDetector::default(),
@@ -219,6 +228,7 @@ impl ProgramLoop {
             .get_mut(&known.request)?
             .retain(|other| *other != seq);
         self.replayed_to = self.replayed_to.max(seq + 1);
+        self.failed_searches = 0;
         if let Some(call) = &known.call {
             self.mark_requested(call.id);
         }
@@ -354,25 +364,30 @@ impl ProgramLoop {
         })
     }
 
-    /// Returns the sequence numbers and blob digests of the unreplayed model calls before the first unreplayed write.
-    /// The program may have made them in parallel, so it could repeat any of them next.
-    pub fn calls_before_write(&self) -> Vec<(u32, Digest)> {
+    /// Returns the sequence numbers and blob digests of the recorded model calls that an unrecorded one may stand for:
+    /// those before the first unreplayed write, which the program may have made in parallel.
+    pub fn search_candidates(&mut self) -> Vec<(u32, Digest)> {
         let is_write = |known: &&ReplayEntry| {
             known
                 .call
                 .as_ref()
                 .is_some_and(|call| self.writes.contains_key(&call.id))
         };
-        let end = self
-            .unreplayed
-            .values()
-            .find(is_write)
-            .map_or(0, |write| write.seq);
+        let end = match self.unreplayed.values().find(is_write) {
+            Some(write) => write.seq,
+            None if self.failed_searches < SEARCH_MAX => u32::MAX,
+            None => 0,
+        };
+        // Replaying a request resets the count.
+        self.failed_searches = self.failed_searches.saturating_add(1);
         let calls = self
             .unreplayed
             .range(..end)
             .filter(|(_, known)| known.call.is_none());
-        calls.map(|(seq, known)| (*seq, known.body)).collect()
+        calls
+            .map(|(seq, known)| (*seq, known.body))
+            .take(SEARCH_MAX as usize)
+            .collect()
     }
 
     /// Returns the tool of a recorded or approved write that the program has not requested again.
@@ -428,7 +443,7 @@ impl ProgramLoop {
         Some((seq, action))
     }
 
-    /// Returns whether this request's outcome replaces an unknown one, and if so removes it from `repeats`.
+    /// Returns whether this request's outcome replaces a failed one, and if so removes it from `repeats`.
     pub fn take_repeat(&mut self, request: impl FnOnce() -> Option<Digest>) -> bool {
         let request = (!self.repeats.is_empty()).then(request).flatten();
         let place = self.repeats.iter().position(|known| Some(*known) == request);

@@ -195,7 +195,7 @@ impl Behavior for CriticBehavior {
     }
 
     fn warning(&self) -> Option<TaskWarning> {
-        self.warning.get().copied()
+        self.warning.get().cloned()
     }
 
     fn compose<'a>(&'a self, ports: &'a AgentPorts, answer: &'a AgentAnswer) -> BoxFuture<'a, ComposeResult> {

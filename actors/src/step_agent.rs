@@ -66,6 +66,7 @@ mod program_steps;
 mod question;
 mod recording;
 mod references;
+mod resemblance;
 mod shell;
 mod state;
 mod stored_requests;

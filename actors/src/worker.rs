@@ -101,6 +101,8 @@ pub struct WorkerTask {
     pub writes: Writes,
     /// The calls of this round that are in the effect ledger but have no step yet.
     pub open_calls: BTreeSet<ToolCallId>,
+    /// The writes of this round that had no effect.
+    pub failed_writes: BTreeSet<ToolCallId>,
     /// The previous model's rejected work, if the job is configured to show it after an escalation.
     pub rejected_work: Option<RejectedWork>,
     /// The knowledge shown to the agent.
@@ -399,7 +401,7 @@ impl Behavior for WorkerBehavior {
     }
 
     fn warning(&self) -> Option<TaskWarning> {
-        self.warning.get().copied()
+        self.warning.get().cloned()
     }
 
     fn observe(&self, call: &ToolCall, output: &ToolOutput) {

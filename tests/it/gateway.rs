@@ -1,9 +1,11 @@
 //! Workers and the model endpoint, tested over plain HTTP. The SDKs have their own tests.
 
+mod adaptation;
 mod billing;
 mod cluster;
 mod disclosure;
 mod endpoint;
+mod failures;
 mod learning;
 mod leases;
 mod limits;

@@ -137,6 +137,7 @@ impl AgentState {
         let request = match resolved {
             Ok(request) => request,
             Err(ResolveRejection(reply)) => {
+                self.warn_if_refused(&reply)?;
                 return self.send_to_program(Some(&RuntimeMessage::from(&*reply)));
             }
         };

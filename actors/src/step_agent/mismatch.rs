@@ -3,18 +3,20 @@
 
 use std::sync::Arc;
 
-use anthill_contracts::digest::Blob;
+use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::job::request::JournaledRequest;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::{Message, ModelRequest};
+use anthill_contracts::ports::store::Store;
 use ractor::ActorProcessingErr;
 use serde_json::Value;
 
 use super::references::RequestReader;
+use super::resemblance::{self, Resemblance};
 use super::state::{AgentMessage, AgentStage, AgentState, MismatchReport, json_blob};
 use super::timestamp_match;
 use crate::agent::{AgentEvent, AgentFailure};
-use crate::program_loop::{Mismatch, ProgramRequest};
+use crate::program_loop::ProgramRequest;
 
 /// The number of characters shown on each side of a difference.
 const CONTEXT_CHARS: usize = 30;
@@ -46,67 +48,113 @@ pub(super) fn without_state(request: &Arc<ModelRequest>) -> Arc<ModelRequest> {
 }
 
 impl AgentState {
-    pub(super) fn on_mismatch(
+    /// Starts a search for a recorded model call that differs from this request only harmlessly. Returns `false` if there
+    /// is nothing to search for.
+    pub(super) fn search_record(
         &mut self,
-        program_request: ProgramRequest,
-        request: Blob,
-        Mismatch { expected, write }: Mismatch,
-    ) {
-        let candidates = match (&self.stage, &program_request) {
-            (AgentStage::Program(running), ProgramRequest::Model(request)) if request.raw.is_some() => {
-                running.machine.calls_before_write()
-            }
-            _ => Vec::new(),
+        program_request: &ProgramRequest,
+    ) -> Result<bool, ActorProcessingErr> {
+        let (AgentStage::Program(running), ProgramRequest::Model(request)) =
+            (&mut self.stage, program_request)
+        else {
+            return Ok(false);
         };
+        let machine = &mut running.machine;
+        if request.raw.is_none()
+            || !machine.has_unreplayed()
+            || machine
+                .recorded_body(request_blob(program_request)?.digest())
+                .is_some()
+        {
+            return Ok(false);
+        }
+        let candidates = machine.search_candidates();
+        if candidates.is_empty() {
+            return Ok(false);
+        }
         let now = self.arguments.ports.clock.now();
         let store = Arc::clone(&self.arguments.ports.store);
+        let request = Arc::clone(request);
         self.spawn(self.arguments.span.clone(), async move {
-            let similar =
-                timestamp_match::find_similar(Arc::clone(&store), request.bytes(), now, candidates).await;
+            let found = resemblance::search(store, &request, now, candidates).await;
+            AgentMessage::Searched(ProgramRequest::Model(request), found)
+        });
+        Ok(true)
+    }
+
+    pub(super) fn on_searched(
+        &mut self,
+        request: ProgramRequest,
+        found: Resemblance,
+    ) -> Result<(), ActorProcessingErr> {
+        let AgentStage::Program(running) = &mut self.stage else {
+            return Ok(());
+        };
+        let seq = match found {
+            Resemblance::Equivalent(seq) => seq,
+            // The recorded date may be the subject of a parallel request, which is then about to arrive.
+            Resemblance::OtherTime(_)
+                if !running.has_other_times
+                    && running.inbox.as_ref().is_some_and(|inbox| inbox.postpone()) =>
+            {
+                return self.send_to_program::<()>(None);
+            }
+            Resemblance::OtherTime(seq) => {
+                running.has_other_times = true;
+                seq
+            }
+            Resemblance::Different { closest } => return self.serve_request(request, closest),
+        };
+        let Some(known) = running.machine.mark_replayed(seq) else {
+            return self.serve_request(request, None);
+        };
+        running.remember_reply(&known.answer);
+        self.send_to_program(Some(&known.answer))
+    }
+
+    /// Describes how a request differs from the recorded one that was `expected`. `write` is the tool of a recorded write
+    /// that has not been replayed.
+    pub(super) fn on_mismatch(
+        &mut self,
+        request: ProgramRequest,
+        expected: Option<(u32, Digest)>,
+        write: Option<String>,
+    ) -> Result<(), ActorProcessingErr> {
+        let new = match &request {
+            ProgramRequest::Model(request) => resemblance::normalize(request),
+            ProgramRequest::Tool { call, .. } => serde_json::to_value(&**call)?,
+        };
+        let store = Arc::clone(&self.arguments.ports.store);
+        self.spawn(self.arguments.span.clone(), async move {
             let difference = match expected {
                 None => "the request is not on record".to_owned(),
                 Some((seq, digest)) => {
-                    let parse = |blob: &Blob| serde_json::from_slice(blob.bytes()).unwrap_or_default();
-                    let mut old = store.blob(digest).await.ok().map(|blob| parse(&blob));
-                    if old
-                        .as_ref()
-                        .is_some_and(|old: &Value| old.get("model").is_none() && old.get("tool").is_none())
-                    {
-                        let mut reader = RequestReader::new(store);
-                        let whole = reader
-                            .read(digest)
-                            .await
-                            .ok()
-                            .and_then(|old| JournaledRequest::encode(old, None).ok());
-                        old = whole.map(|whole| parse(&Blob::new(whole)));
-                    }
-                    let place = old.map(|old| describe_difference("", &old, &parse(&request)));
+                    let place = load_request(store, digest)
+                        .await
+                        .map(|old| describe_change(&old, &new));
                     format!("the request differs from step {seq}{}", place.unwrap_or_default())
                 }
             };
             AgentMessage::Compared(Box::new(MismatchReport {
-                request: program_request,
+                request,
                 difference,
                 write,
-                similar,
             }))
         });
+        Ok(())
     }
 
     pub(super) fn on_compared(&mut self, report: MismatchReport) -> Result<(), ActorProcessingErr> {
-        let Some(tool) = report.write else {
-            if let AgentStage::Program(running) = &mut self.stage {
-                running.mismatch = Some(report.difference);
-            }
-            return self.handle_request(report.request);
-        };
         let AgentStage::Program(running) = &mut self.stage else {
             return Ok(());
         };
-        if let Some(known) = report.similar.and_then(|seq| running.machine.mark_replayed(seq)) {
-            running.remember_reply(&known.answer);
-            return self.send_to_program(Some(&known.answer));
-        }
+        let Some(tool) = report.write else {
+            if running.is_record_only {
+                return self.pause_as_diverged(format!("after a restart, {}", report.difference));
+            }
+            running.mismatch = Some(report.difference);
+            return self.serve_request(report.request, None);
+        };
         // The program may have requested the pending write concurrently, so postpone this request until that
         // one arrives.
         if running.inbox.as_ref().is_some_and(|inbox| inbox.postpone()) {
@@ -125,12 +173,39 @@ impl AgentState {
             "after a restart, the task did not ask again for its recorded or approved write `{tool}`: {difference}; restore the code \
              that asked for it, or cancel the job, and read the time, random values and data that can change inside steps"
         );
+        self.pause_as_diverged(detail)
+    }
+
+    pub(super) fn pause_as_diverged(&mut self, detail: String) -> Result<(), ActorProcessingErr> {
         let failure = AgentFailure {
             reason: ReasonCode::Diverged,
             detail,
             concerns_job: true,
         };
         self.report_final(AgentEvent::Failed { failure })
+    }
+}
+
+/// Loads a recorded tool call, or a recorded model request in its normal form.
+async fn load_request(store: Arc<dyn Store>, body: Digest) -> Option<Value> {
+    let stored: Value = serde_json::from_slice(store.blob(body).await.ok()?.bytes()).ok()?;
+    if stored.get("tool").is_some() {
+        return Some(stored);
+    }
+    RequestReader::new(store)
+        .read(body)
+        .await
+        .ok()
+        .map(resemblance::normalize)
+}
+
+/// Describes how two requests differ. It points to a timestamp only if nothing else differs.
+fn describe_change(old: &Value, new: &Value) -> String {
+    let [old_masked, new_masked] = [old, new].map(timestamp_match::mask_timestamps);
+    if old_masked == new_masked {
+        describe_difference("", old, new)
+    } else {
+        describe_difference("", &old_masked, &new_masked)
     }
 }
 

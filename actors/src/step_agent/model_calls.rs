@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use anthill_contracts::codes;
 use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ModelName, StepId, TaskId};
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::failures::FailureSummary;
@@ -15,6 +16,7 @@ use anthill_contracts::ports::model::{
     AfterFailure, CacheUse, DeltaSink, ModelDelta, ModelError, ModelReply, ModelRequest, Models, Retry,
     StopReason, WorstCase,
 };
+use anthill_endpoint::json::Object;
 use anthill_endpoint::lineage;
 use anthill_endpoint::references::reply_keys;
 use anthill_otp::mailbox::Envelope;
@@ -163,7 +165,10 @@ impl AgentState {
                 Some(AfterFailure::Retry(retry)) => *retry,
                 _ => Retry::default(),
             },
-            fallback: self.task_fallback(model).and_then(Result::ok),
+            fallback: self
+                .task_fallback(model)
+                .and_then(Result::ok)
+                .or_else(|| self.has_client_fallback(step_id).then(|| model.clone())),
             on_sending: Box::new(move |lowered| {
                 // If the agent has stopped, the request is never sent.
                 let _ = agent.send_message(Envelope::internal(AgentMessage::SendingRequest {
@@ -173,6 +178,17 @@ impl AgentState {
             }),
             recorded: Arc::clone(&call.journaled),
         }
+    }
+
+    /// Whether the program has a fallback of its own for this call. The model is then given as its own fallback, so
+    /// that the provider's adapter gives up during an outage.
+    fn has_client_fallback(&self, step_id: StepId) -> bool {
+        let AgentStage::Program(running) = &self.stage else {
+            return false;
+        };
+        // A job's model also replaces the program's fallback.
+        let call = running.calls.reserved.get(&step_id);
+        call.is_some_and(|call| call.has_fallback && call.request.model != self.arguments.spec.model)
     }
 
     const fn runs_program(&self) -> bool {
@@ -209,7 +225,7 @@ impl AgentState {
         if !matches!(&reply, Ok(reply) if reply.stop != StopReason::Failed) {
             self.reset_live_text();
         }
-        let reply = match reply {
+        let reply = match with_outage_for_client(reply) {
             Ok(reply) => Arc::new(reply),
             // Record this as a step, so that a resumed task or a fork shortens its prompt in the same way.
             Err(error @ ModelError::PromptTooLong { .. }) if self.can_shorten_prompt() => {
@@ -268,6 +284,27 @@ impl AgentState {
             _ => Ok(()),
         }
     }
+}
+
+/// Converts an outage into an error response if the program has its own fallback. The response is recorded, so a replay
+/// turns to the fallback too.
+fn with_outage_for_client(reply: Result<ModelReply, ModelError>) -> Result<ModelReply, ModelError> {
+    let model = match reply.as_ref().map_or_else(Some, ModelReply::error) {
+        Some(ModelError::FallBack { from, to }) if from == to => from,
+        _ => return reply,
+    };
+    let error = UserError::new(&codes::MODEL_UNAVAILABLE, format!("`{model}` is unavailable"));
+    // Clients do not retry this status.
+    let rejection = anthill_endpoint::rejection_reply(&error, 424, &Object::default());
+    let Ok(mut billed) = reply else {
+        return Ok(rejection);
+    };
+    billed.cost.steps = 1;
+    Ok(ModelReply {
+        raw: rejection.raw,
+        after_failure: None,
+        ..billed
+    })
 }
 
 /// Returns a model's fallback, or the reason why this job cannot use it. Returns `None` if the model has no fallback.

@@ -1,7 +1,7 @@
 //! A program's open model calls. They run concurrently, and each becomes a step when its reply arrives.
 //!
-//! While any is open, the agent takes only further model calls from its inbox. No call is therefore in flight
-//! when the agent handles any other request or pauses.
+//! While any is open, the agent takes only further model calls and the program's own reads from its inbox. No call is
+//! therefore in flight when the agent writes, asks its lead for a decision, or pauses.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -38,6 +38,7 @@ impl AgentState {
             mismatch: running.mismatch.take(),
             is_concurrent: false,
             within: running.steps.within.clone(),
+            has_fallback: running.steps.has_fallback,
         };
         running.calls.waiting.push_back(call);
         self.reserve_waiting()
@@ -89,6 +90,17 @@ impl AgentState {
         step_id: StepId,
         dimension: Dimension,
     ) -> Result<(), ActorProcessingErr> {
+        if let AgentStage::Program(running) = &mut self.stage
+            && running
+                .steps
+                .concurrent_read
+                .take_if(|read| *read == step_id)
+                .is_some()
+        {
+            running.steps.held = running.machine.on_granted(step_id);
+            running.machine.cancel_step(step_id);
+            return self.advance_program();
+        }
         let call = self.remove_call(step_id).filter(|call| call.is_concurrent);
         let (Some(call), AgentStage::Program(running)) = (call, &mut self.stage) else {
             let failure = self.budget_failure(dimension);
@@ -106,6 +118,7 @@ impl AgentState {
         step_id: StepId,
         reply: &Arc<ModelReply>,
     ) -> Result<(), ActorProcessingErr> {
+        self.warn_if_refused(reply)?;
         let (Some(mut call), AgentStage::Program(running)) =
             (self.record_call(step_id, reply)?, &mut self.stage)
         else {
@@ -198,6 +211,10 @@ impl AgentState {
             let is_late = running.has_reply && matches!(last, AgentEvent::FallsBack { .. });
             return self.report_final(if is_late { AgentEvent::Stopped } else { last });
         }
+        if let Some(action) = running.steps.held.take_if(|_| calls.is_empty()) {
+            let has_outcome = running.steps.outcome.is_some();
+            return self.reserve(&action, has_outcome);
+        }
         let Some(inbox) = running.inbox.as_ref().filter(|inbox| !inbox.has_current()) else {
             return Ok(());
         };
@@ -206,7 +223,7 @@ impl AgentState {
         }
         let has_room =
             calls.waiting.is_empty() && calls.reserved.len() + calls.recorded.len() < OPEN_CALLS_MAX;
-        match has_room.then(|| inbox.next_ask()).flatten() {
+        match inbox.take_concurrent(has_room) {
             Some(line) => self.on_line(&line),
             None => Ok(()),
         }

@@ -28,19 +28,22 @@ use super::state::{
     json_blob,
 };
 use super::{ComposeResult, StartedProgram, TIMEOUT_PAUSE_SUFFIX};
-use crate::agent::{AgentEvent, AgentFailure};
+use crate::agent::{AgentEvent, AgentFailure, HANDLER_FAILED};
 use crate::dispatch::DeclaredStep;
 use crate::inbox::{NOT_UTF8, WorkerLoss, run_filter};
 use crate::program_loop::{ProgramLoop, ProgramRequest, ReplayDecision};
 use crate::review::CHECK_STEP;
 use crate::step_loop::{StepAction, StepExchange};
-use crate::worker::program::result_message;
+use crate::worker::program::{is_rehearsal, result_message};
 
 /// Time that a program has to exit after its work is done.
 const EXIT_GRACE: Duration = Duration::from_secs(2);
 
 /// Maximum length of a program's failure message.
 const DETAIL_CHARS_MAX: usize = 2000;
+
+/// The failure message with which a rehearsal announces that it kills its worker.
+const REHEARSED_KILL: &str = "a rehearsal killed its worker";
 
 /// Maximum length of an invalid protocol line quoted in an error.
 const LINE_CHARS_MAX: usize = 120;
@@ -91,6 +94,9 @@ impl AgentState {
                 drop(agent.send_message(Envelope::internal(AgentMessage::AskQueued)));
             }));
         }
+        // A run that continues after a person's decision is still the rehearsal's first.
+        let is_record_only =
+            is_rehearsal(&self.arguments.spec) && past.first_seq.is_some() && past.open_calls.is_empty();
         self.stage = AgentStage::Program(Box::new(RunningProgram {
             machine: ProgramLoop::new(self.arguments.key.task_id, self.arguments.next_seq, past),
             process: Some(process),
@@ -102,6 +108,9 @@ impl AgentState {
             calls: OpenModelCalls::default(),
             steps: ProgramSteps::default(),
             mismatch: None,
+            has_other_times: false,
+            is_record_only,
+            has_refusal: false,
             tools: begin.tools.iter().map(|tool| tool.name.clone()).collect(),
             reason: String::new(),
             answer: None,
@@ -346,7 +355,11 @@ impl AgentState {
             running.objections.clear();
         }
         match message {
-            ProgramMessage::Ask(question) => {
+            ProgramMessage::Ask(mut question) => {
+                running.steps.has_fallback = question
+                    .raw
+                    .as_mut()
+                    .is_some_and(|raw| raw.take_client_fallback());
                 running.steps.within.clone_from(&question.within);
                 self.on_question(*question)
             }
@@ -395,16 +408,20 @@ impl AgentState {
                 self.validate_work(value);
                 Ok(())
             }
-            ProgramMessage::Fail(failure) if failure.pause => self.report_final(AgentEvent::Failed {
-                failure: AgentFailure {
-                    reason: ReasonCode::Diverged,
-                    detail: truncate_detail(&failure.message),
-                    concerns_job: true,
-                },
-            }),
-            ProgramMessage::Fail(failure) if failure.again => Err(truncate_detail(&failure.message).into()),
+            ProgramMessage::Fail(failure) if failure.pause => {
+                self.pause_as_diverged(truncate_detail(&failure.message))
+            }
+            ProgramMessage::Fail(failure) if failure.again => self.restart_after(&failure.message),
             ProgramMessage::Fail(failure) => self.fail(&self.with_hint(&failure.message)),
         }
+    }
+
+    /// Ends the agent so that its task runs again. This counts as a crash, unless a rehearsal asked for it.
+    fn restart_after(&mut self, message: &str) -> Result<(), ActorProcessingErr> {
+        if message == REHEARSED_KILL && is_rehearsal(&self.arguments.spec) {
+            return self.report_final(AgentEvent::Stopped);
+        }
+        Err(format!("{HANDLER_FAILED}: {}", truncate_detail(message)).into())
     }
 
     /// Appends the sandbox's hint to a failure that the program reported. The message is truncated if necessary, but
@@ -423,6 +440,7 @@ impl AgentState {
 
     fn on_call(&mut self, call: ToolCallRequest) -> Result<(), ActorProcessingErr> {
         if let Some(rejection) = self.reject_if_not_offered(&call.name) {
+            self.warn_of_refusal(&rejection.text)?;
             return self.send_to_program(Some(&result_message(&rejection)));
         }
         let tool = self.arguments.ports.roles.own_tools().tools.get(&call.name);
@@ -436,6 +454,19 @@ impl AgentState {
     pub(super) fn handle_request(
         &mut self,
         program_request: ProgramRequest,
+    ) -> Result<(), ActorProcessingErr> {
+        if self.search_record(&program_request)? {
+            return Ok(());
+        }
+        self.serve_request(program_request, None)
+    }
+
+    /// Like [`Self::handle_request`], but replays only an identical request. A difference is reported against the
+    /// recorded request `closest`, if given.
+    pub(super) fn serve_request(
+        &mut self,
+        program_request: ProgramRequest,
+        closest: Option<(u32, Digest)>,
     ) -> Result<(), ActorProcessingErr> {
         let AgentStage::Program(running) = &mut self.stage else {
             return Ok(());
@@ -454,6 +485,9 @@ impl AgentState {
                 }
                 self.send_to_program(Some(&answer))
             }
+            ReplayDecision::RunLive(_) if running.is_record_only => {
+                self.on_mismatch(program_request, closest, None)
+            }
             ReplayDecision::RunLive(StepAction::CallModel(request)) => self.open_call(request),
             ReplayDecision::RunLive(action) if running.steps.declared.is_some() => {
                 self.start_program_step(action)
@@ -463,9 +497,7 @@ impl AgentState {
                 self.reserve(&action, is_free)
             }
             ReplayDecision::Mismatch(mismatch) => {
-                let request = request_blob(&program_request)?;
-                self.on_mismatch(program_request, request, mismatch);
-                Ok(())
+                self.on_mismatch(program_request, closest.or(mismatch.expected), mismatch.write)
             }
         }
     }
@@ -476,8 +508,15 @@ impl AgentState {
         let AgentStage::Program(running) = &mut self.stage else {
             return Ok(());
         };
+        let is_concurrent = !running.calls.is_empty();
+        if is_concurrent && !is_free {
+            running.steps.held = Some(action.clone());
+            return Ok(());
+        }
         let step_id = running.machine.start_step(action.clone());
+        running.steps.concurrent_read = is_concurrent.then_some(step_id);
         match self.reservation_for(step_id, action) {
+            Ok(wanted) if is_concurrent => self.report(AgentEvent::ReserveConcurrent(wanted)),
             Ok(wanted) if is_free => self.report(AgentEvent::ReserveRead(wanted)),
             Ok(wanted) => self.report(AgentEvent::Reserve(wanted)),
             Err(failure) => self.report_final(AgentEvent::Failed { failure }),
@@ -549,7 +588,10 @@ impl AgentState {
 
     fn finish_program_step(&mut self, step_id: StepId) -> Option<(u32, StepAction)> {
         match &mut self.stage {
-            AgentStage::Program(running) => running.machine.finish_step(step_id),
+            AgentStage::Program(running) => {
+                running.steps.concurrent_read = None;
+                running.machine.finish_step(step_id)
+            }
             AgentStage::Preparing | AgentStage::Model(_) => None,
         }
     }

@@ -57,10 +57,11 @@ impl AgentState {
             return Ok(());
         };
         let Some(answers) = running.machine.skip_answered(answered.replies, &calls) else {
-            return self.reject_question(
+            return self.send_rejection(
                 "the record lacks requests of this run: start from the beginning".to_owned(),
             );
         };
+        running.is_record_only = false;
         for answer in &answers {
             running.remember_reply(answer);
         }

@@ -3,14 +3,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use anthill_contracts::codes;
 use anthill_contracts::id::ModelName;
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::conversation::TurnContext;
+use anthill_contracts::job::failures::FailureSummary;
+use anthill_contracts::job::prompts::TaskWarning;
 use anthill_contracts::job::protocol::{AskRequest, HistoryMessage, RequestedCall, RuntimeMessage};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::model::{
-    AnswerSchema, Image, Message, ModelRequest, ModelSettings, Models, ProviderState, RequestHints,
+    AnswerSchema, Image, Message, ModelReply, ModelRequest, ModelSettings, Models, ProviderState,
+    RequestHints,
 };
 use anthill_contracts::ports::tool::{EffectClass, ToolSpec, is_tool_name};
 use ractor::ActorProcessingErr;
@@ -18,6 +23,7 @@ use serde_json::json;
 
 use super::mismatch::request_blob;
 use super::state::{AgentStage, AgentState, RunningProgram};
+use crate::agent::AgentEvent;
 use crate::program_loop::ProgramRequest;
 use crate::prompts::history;
 
@@ -99,6 +105,35 @@ impl AgentState {
     }
 
     pub(super) fn reject_question(&mut self, detail: String) -> Result<(), ActorProcessingErr> {
+        self.warn_of_refusal(&detail)?;
+        self.send_rejection(detail)
+    }
+
+    /// Warns of a reply that is anthill's own rejection of a request.
+    pub(super) fn warn_if_refused(&mut self, reply: &ModelReply) -> Result<(), ActorProcessingErr> {
+        match reply.raw.as_ref().and_then(|raw| raw.refusal.as_ref()) {
+            Some((_, code)) if code == codes::REQUEST_INVALID.id => self.warn_of_refusal(&reply.text),
+            _ => Ok(()),
+        }
+    }
+
+    /// Shows a run's first refused request in its job, because a framework may swallow the error.
+    pub(super) fn warn_of_refusal(&mut self, reason: &str) -> Result<(), ActorProcessingErr> {
+        let roles = &self.arguments.ports.roles;
+        let AgentStage::Program(running) = &mut self.stage else {
+            return Ok(());
+        };
+        if roles.is_v1()
+            || roles.bundle().name == CALL_BUNDLE
+            || std::mem::replace(&mut running.has_refusal, true)
+        {
+            return Ok(());
+        }
+        let warning = TaskWarning::CallRefused(FailureSummary::message(reason));
+        self.report(AgentEvent::Warning(warning))
+    }
+
+    pub(super) fn send_rejection(&mut self, detail: String) -> Result<(), ActorProcessingErr> {
         let reason = ReasonCode::ContractViolation;
         self.send_to_program(Some(&RuntimeMessage::Rejected(vec![Violation {
             reason,

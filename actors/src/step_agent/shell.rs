@@ -163,6 +163,7 @@ impl Actor for StepAgent {
                     process,
                     work,
                 } => state.on_work_validated(*composed, process, work).map(|()| None)?,
+                AgentMessage::Searched(request, found) => state.on_searched(request, found).map(|()| None)?,
                 AgentMessage::Compared(compared) => state.on_compared(*compared).map(|()| None)?,
                 AgentMessage::RunStep(order) => state.on_run_step(*order).map(|()| None)?,
                 AgentMessage::TimedOut {

@@ -26,6 +26,7 @@ use tokio::sync::{SetOnce, mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::references::ResolveRejection;
+use super::resemblance::Resemblance;
 use crate::agent::{AgentEvent, AgentFailure};
 use crate::dispatch::{CallOrder, DeclaredStep};
 use crate::gate::AgentPermit;
@@ -76,7 +77,7 @@ pub(super) enum AgentMessage {
     },
     /// The program has written a line or exited.
     ProgramOutput(Box<ProgramOutput>),
-    /// A model call is queued in the inbox while others are open.
+    /// A request that can run beside the open model calls is queued in the inbox.
     AskQueued,
     /// The references in a model endpoint call have been resolved.
     Resolved(Box<Result<ModelRequest, ResolveRejection>>),
@@ -92,6 +93,8 @@ pub(super) enum AgentMessage {
         process: Option<Box<dyn Process>>,
         work: Digest,
     },
+    /// The recorded model calls have been searched for one that resembles this request.
+    Searched(ProgramRequest, Resemblance),
     /// A program's request has been compared with the journal.
     Compared(Box<MismatchReport>),
     /// The lead allows the program to run its step.
@@ -185,6 +188,12 @@ pub(super) struct RunningProgram {
     pub(super) steps: ProgramSteps,
     /// A replay mismatch to record with the next step.
     pub(super) mismatch: Option<String>,
+    /// Whether a request has been replayed although its timestamps differ from the recorded ones.
+    pub(super) has_other_times: bool,
+    /// Whether this run is a rehearsal's replay, in which no request may run live.
+    pub(super) is_record_only: bool,
+    /// Whether the task has been warned about a refused request in this run.
+    pub(super) has_refusal: bool,
     /// The tools that the program may call.
     pub(super) tools: BTreeSet<String>,
     /// The program's reason for its latest tool call.
@@ -215,6 +224,12 @@ pub(super) struct ProgramSteps {
     pub(super) started: String,
     /// The path of the steps that enclose the latest model call.
     pub(super) within: String,
+    /// Whether the program has a fallback for the latest model call.
+    pub(super) has_fallback: bool,
+    /// The current request's step, if it must wait until no model call is open.
+    pub(super) held: Option<StepAction>,
+    /// The read whose reservation was requested beside open model calls.
+    pub(super) concurrent_read: Option<StepId>,
     /// The running reads, by ID.
     pub(super) reads: BTreeMap<String, StepAction>,
     /// The outcome of a read that is about to be recorded.
@@ -249,8 +264,6 @@ pub(super) struct MismatchReport {
     pub(super) difference: String,
     /// The tool of the unreplayed write that prevents the request from running.
     pub(super) write: Option<String>,
-    /// The recorded step whose request differs only in the current time.
-    pub(super) similar: Option<u32>,
 }
 
 /// The result of one exchange with a program, together with its process.
@@ -301,6 +314,8 @@ pub(super) struct OpenModelCall {
     pub(super) is_concurrent: bool,
     /// The path of the steps that enclose the call.
     pub(super) within: String,
+    /// Whether the program has another model to turn to.
+    pub(super) has_fallback: bool,
 }
 
 impl OpenModelCalls {

@@ -1,17 +1,12 @@
 //! Matching of a program's requests that differ between two runs only in the current date and time.
 //!
-//! Such a request gets the recorded reply if a recorded write follows it, because that write was based on the reply.
-//! Otherwise it is sent live. Other dates and ids must be equal, because they may refer to a different subject.
+//! Other dates must be equal, because they may refer to a different subject.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
-use anthill_contracts::digest::Digest;
-use anthill_contracts::job::request::JournaledRequest;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::store::Store;
 use regex::{Captures, Regex};
-
-use super::references::RequestReader;
+use serde_json::Value;
 
 const MINUTE_MS: u64 = 60_000;
 const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
@@ -21,7 +16,7 @@ const AGE_MINUTES_MAX: u64 = 5;
 
 const MONTHS: &str = "january february march april may june july august september october november december";
 
-/// Matches a Unix time, or a numeric or English date with an optional weekday and time of day.
+/// Matches a Unix time, a time of day with seconds, or a numeric or English date with an optional weekday and time of day.
 static TIMESTAMP: LazyLock<Regex> = LazyLock::new(|| {
     let months: Vec<_> = MONTHS.split(' ').flat_map(|name| [name, &name[..3]]).collect();
     let month = format!("(?:{})", months.join("|"));
@@ -31,7 +26,7 @@ static TIMESTAMP: LazyLock<Regex> = LazyLock::new(|| {
         r"\d{{4}}[-/]\d\d[-/]\d\d|\d\d?[./]\d\d?[./]\d{{4}}|(?:{month} +{day}|{day} {month})(?: {TIME_OF_DAY})?,? \d{{4}}"
     );
     let pattern = format!(
-        r"(?i-u)(?:{weekday})?(?:{dates})(?:(?:T|,? (?:at )?){TIME_OF_DAY})?|(?<unix>\d{{10}})\d*(?:\.\d+)?"
+        r"(?i-u)(?:{weekday})?(?:{dates})(?:(?:T|,? (?:at )?){TIME_OF_DAY})?|\d\d?:\d\d:\d\d(?:\.\d+)?|(?<unix>\d{{10}})\d*(?:\.\d+)?"
     );
     Regex::new(&pattern).expect("it is a valid pattern")
 });
@@ -68,13 +63,13 @@ fn is_now(moment: &Captures<'_>, now: Timestamp) -> bool {
     let minute = COMPONENT
         .captures_iter(&moment[0])
         .find_map(|part| part.get(1)?.as_str().parse::<u64>().ok());
-    [now.0.saturating_sub(DAY_MS / 2), now.0, now.0 + DAY_MS * 14 / 24]
-        .into_iter()
-        .any(is_day)
+    let zones = [now.0.saturating_sub(DAY_MS / 2), now.0, now.0 + DAY_MS * 14 / 24];
+    (date.is_empty() || zones.into_iter().any(is_day))
         && minute.is_none_or(|minute| (now.0 / MINUTE_MS + 15 - minute % 15) % 15 <= AGE_MINUTES_MAX)
 }
 
-fn is_similar(recorded: &str, request: &str, now: Timestamp) -> bool {
+/// Whether two texts are equal, except where `request` has the current time.
+pub(super) fn is_similar(recorded: &str, request: &str, now: Timestamp) -> bool {
     let mut moments = TIMESTAMP
         .captures_iter(recorded)
         .zip(TIMESTAMP.captures_iter(request));
@@ -82,22 +77,17 @@ fn is_similar(recorded: &str, request: &str, now: Timestamp) -> bool {
         && moments.all(|(old, new)| old[0] == new[0] || is_now(&new, now))
 }
 
-/// Returns the step number of the candidate that equals `request` apart from current timestamps, if there is exactly
-/// one.
-pub(super) async fn find_similar(
-    store: Arc<dyn Store>,
-    request: &[u8],
-    now: Timestamp,
-    candidates: Vec<(u32, Digest)>,
-) -> Option<u32> {
-    let request = str::from_utf8(request).ok()?;
-    let mut reader = RequestReader::new(store);
-    let mut found = Vec::new();
-    for (seq, body) in candidates {
-        let recorded = JournaledRequest::encode(reader.read(body).await.ok()?, None).ok()?;
-        found.extend(is_similar(str::from_utf8(&recorded).ok()?, request, now).then_some(seq));
+/// Returns a copy of a value in which every timestamp is replaced by a placeholder.
+pub(super) fn mask_timestamps(value: &Value) -> Value {
+    match value {
+        Value::String(text) => TIMESTAMP.replace_all(text, "<time>").into(),
+        Value::Array(items) => items.iter().map(mask_timestamps).collect(),
+        Value::Object(fields) => fields
+            .iter()
+            .map(|(name, field)| (name.clone(), mask_timestamps(field)))
+            .collect(),
+        other => other.clone(),
     }
-    <[u32; 1]>::try_from(found).ok().map(|[seq]| seq)
 }
 
 #[cfg(test)]

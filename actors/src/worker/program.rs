@@ -1,15 +1,16 @@
 //! Starts a role's program: builds its `Begin` message and the log of recorded steps to replay to it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anthill_bundle::roles::ReadyRole;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::AgentFailure;
+use anthill_contracts::id::ToolCallId;
 use anthill_contracts::job::plan::PlanNode;
 use anthill_contracts::job::protocol::{
-    Begin, BeginLimits, BeginTask, BeginTool, PROTOCOL_VERSION, RuntimeMessage,
+    Begin, BeginLimits, BeginTask, BeginTool, PROTOCOL_VERSION, RuntimeMessage, is_within,
 };
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::step::StepKind;
@@ -257,7 +258,15 @@ pub(super) async fn load_replay_log(
     let first_seq = steps.first().map(|step| step.seq);
     let mut answers = Vec::new();
     let mut paths = BTreeMap::new();
-    steps.sort_by_key(|step| step.arrival());
+    let mut retired = BTreeSet::new();
+    // A read that ends while a model call is in flight is recorded first, but it was requested later.
+    steps.sort_by_key(|step| {
+        (
+            step.arrival().0,
+            matches!(step.kind, StepKind::Tool { .. }),
+            step.arrival().1,
+        )
+    });
     for step in steps {
         let mut request = step.request;
         let (answer, call) = match step.kind {
@@ -277,11 +286,14 @@ pub(super) async fn load_replay_log(
                 let output: ToolOutput = load_json(ports, step.answer).await?;
                 let call: ToolCall = load_json(ports, step.request).await?;
                 behavior.observe(&call, &output);
-                let is_replaced = |known: &ReplayEntry| known.request == step.request && is_unknown(known);
+                let is_replaced = |known: &ReplayEntry| {
+                    known.request == step.request
+                        && (is_unknown(known) || failed_write(task, known).is_some())
+                };
                 if output.is_repeat
                     && let Some(place) = answers.iter().rposition(is_replaced)
                 {
-                    answers.remove(place);
+                    retired.extend(failed_write(task, &answers.remove(place)));
                 }
                 let tool = call.tool;
                 let label = call.call;
@@ -296,17 +308,53 @@ pub(super) async fn load_replay_log(
             call,
         });
     }
-    // The program exited after these unknown outcomes, so repeat the calls. This is safe because only reads can end as
-    // unknown.
-    let unknown = std::iter::from_fn(|| answers.pop_if(|last| is_unknown(last)));
-    Ok(ReplayLog {
+    let mut log = ReplayLog {
         first_seq,
-        repeats: unknown.map(|known| known.request).collect(),
+        repeats: Vec::new(),
         answers,
         writes: task.writes.clone(),
         paths,
         open_calls: task.open_calls.clone(),
-    })
+        retired,
+    };
+    if !is_rehearsal(&task.spec) {
+        repeat_last_failures(task, &mut log);
+    }
+    Ok(log)
+}
+
+/// Lets the calls run again after whose failure the program exited. This is safe for unknown outcomes, which only reads
+/// can have, and for writes without effect.
+fn repeat_last_failures(task: &WorkerTask, log: &mut ReplayLog) {
+    while let Some(last) = log.answers.last() {
+        // An open call may be the program's reaction to the failure. Requests inside the write would get new IDs, and
+        // so would be sent twice.
+        let write = failed_write(task, last).filter(|id| {
+            let labels = log
+                .answers
+                .iter()
+                .filter_map(|known| Some(&known.call.as_ref()?.label));
+            let mut paths = labels.chain(log.paths.values());
+            log.open_calls.is_empty() && !paths.any(|path| is_within(path, &id.to_string()))
+        });
+        if write.is_none() && !is_unknown(last) {
+            break;
+        }
+        log.repeats.push(last.request);
+        log.retired.extend(write);
+        log.answers.pop();
+    }
+}
+
+/// Returns the ID of a recorded call if it is a write that had no effect.
+fn failed_write(task: &WorkerTask, known: &ReplayEntry) -> Option<ToolCallId> {
+    let id = known.call.as_ref()?.id;
+    task.failed_writes.contains(&id).then_some(id)
+}
+
+/// Whether a job rehearses a crash. Its tasks are served only from their records once they have restarted.
+pub(crate) fn is_rehearsal(spec: &JobSpec) -> bool {
+    spec.labels.contains_key("anthill-rehearsal")
 }
 
 const fn is_unknown(known: &ReplayEntry) -> bool {

@@ -33,6 +33,9 @@ use crate::wire::{EVENT_STREAM, IDEMPOTENCY_KEY};
 /// The header that names the provider addressed by a task's agent.
 const PROVIDER_HEADER: &str = "anthill-provider";
 
+/// The header with which a task's agent says that it has a fallback model.
+const FALLBACK_HEADER: &str = "anthill-fallback";
+
 /// The request header that asks for lessons.
 const LESSONS_HEADER: &str = "anthill-lessons";
 
@@ -167,6 +170,9 @@ async fn call(
         let own = header("host")?;
         let addressee = header(PROVIDER_HEADER)?.filter(|address| Some(*address) != own);
         call.request.delivery.addressee = addressee.unwrap_or_default().to_ascii_lowercase();
+        if header(FALLBACK_HEADER)? == Some("true") {
+            call.request.mark_client_fallback();
+        }
         let responder = call.responder();
         let question = AskRequest {
             within: header(WITHIN_HEADER)?.unwrap_or_default().to_owned(),

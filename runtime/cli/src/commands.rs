@@ -607,7 +607,7 @@ pub struct PlanArguments {
 /// The job definition shared by `run` and `plan`.
 #[derive(Debug, Args)]
 pub struct JobArguments {
-    /// Job file (TOML or JSON), or an agent file (Markdown) or a directory of roles with `--goal` or `--rows`; if omitted, `--input` and `--goal` define a job for the built-in `brief` bundle
+    /// Job file (TOML or JSON), or an agent file (Markdown), a directory of roles or the name of a worker's role with `--goal` or `--rows`; if omitted, `--input` and `--goal` define a job for the built-in `brief` bundle
     #[arg(value_name = "JOB")]
     pub job: Option<PathBuf>,
     /// File or directory to read instead of the job's inputs; can be repeated

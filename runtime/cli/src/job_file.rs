@@ -217,6 +217,9 @@ pub fn load_or_build(path: Option<&Path>, flags: JobFlags) -> Result<JobSpec, Us
             return agent_file_job(path, flags);
         }
         Some(path) if path.is_dir() => return team_job(path, flags),
+        Some(path) if !path.exists() && bundles::daemon_bundle(path).is_some() => {
+            return daemon_role_job(path, flags);
+        }
         Some(path) => return load(path, flags),
         None if flags.rows.rows.is_some() => {
             return Err(UserError::new(
@@ -235,9 +238,24 @@ pub fn load_or_build(path: Option<&Path>, flags: JobFlags) -> Result<JobSpec, Us
     finalize_spec(spec, (Path::new(""), "the command line"), flags)
 }
 
-/// Returns the name of the bundle that a job file refers to, if no file or directory of that name is next to
-/// the job file.
+/// Builds the job that runs a bundle of the daemon, such as the role of an SDK worker.
+fn daemon_role_job(name: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
+    let Some(goal) = flags.goal() else {
+        let message = format!("`{}` is a role of the daemon: add `--goal TEXT`", name.display());
+        return Err(UserError::new(&codes::USAGE, message));
+    };
+    let mut spec: JobSpec = serde_json::from_value(json!({ "name": derive_job_name(name), "goal": goal }))
+        .map_err(|error| UserError::new(&codes::DEFECT, error))?;
+    spec.bundle = Some(BundleRef::Folder(name.to_owned()));
+    finalize_spec(spec, (Path::new(""), "the command line"), flags)
+}
+
+/// Returns the name of a bundle that only a daemon can have: `path` itself if it is a name and no such file exists, or
+/// the bundle that a job file names if nothing of that name is next to the file.
 pub(crate) fn missing_bundle_name(path: &Path) -> Option<String> {
+    if !path.exists() {
+        return path.to_str().filter(|name| is_name(name)).map(str::to_owned);
+    }
     let spec: JobSpec = document::load(path.is_file().then_some(path)?, &codes::SPEC_MISSING).ok()?;
     let name = String::from(spec.bundle?);
     (is_name(&name) && !path.with_file_name(&name).exists()).then_some(name)

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use anthill_contracts::ports::model::ModelApi;
+use anthill_contracts::ports::model::{ModelApi, RawRequest};
 
 use crate::json::{Object, ParseResult, Raw, is_empty, object, parse_field, to_raw};
 use crate::stop::StopSequences;
@@ -127,6 +127,24 @@ const fn settings_column(api: ModelApi) -> usize {
         ModelApi::Responses => 1,
         _ => 2,
     }
+}
+
+/// Removes the settings that tune the client's own model and that a model of the protocol `to` lacks, and returns their
+/// names. Only `OpenAI`'s models have a verbosity.
+pub fn drop_model_settings(request: &mut RawRequest, to: ModelApi, is_openai: bool) -> Vec<&'static str> {
+    let mut fields = Object::parse(&request.fields);
+    let lacking = SETTINGS.iter().filter(|row| match row[0] {
+        "verbosity" => !is_openai,
+        "top_k" | "frequency_penalty" | "presence_penalty" => row[settings_column(to)].is_empty(),
+        _ => false,
+    });
+    let dropped = lacking.filter(|row| {
+        let value = fields.remove(row[settings_column(request.api)]);
+        value.is_some_and(|value| !is_default(row[0], value.get()))
+    });
+    let names = dropped.map(|row| row[0]).collect();
+    request.fields = fields.to_string();
+    names
 }
 
 /// Returns the error for something that a provider's protocol cannot express.

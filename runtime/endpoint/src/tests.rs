@@ -249,17 +249,37 @@ fn settings_are_translated_to_their_equivalents() {
 }
 
 #[test]
+fn json_mode_and_bounds_become_words_for_claude() {
+    let body = |more: Value| json!(sent(Chat, Messages, &with(Chat, &more)).expect("it is sent").body);
+    let json_mode = body(json!({ "response_format": { "type": "json_object" } }));
+    assert!(
+        json_mode["system"].to_string().contains("one JSON object"),
+        "{json_mode}"
+    );
+
+    let stars = json!({ "type": "integer", "description": "Stars", "minimum": 1, "maximum": 5 });
+    let schema = json!({ "type": "object", "properties": { "minimum": stars } });
+    let tool = |strict| json!({ "type": "function", "function": { "name": "rate", "parameters": schema, "strict": strict } });
+    let format = json!({ "type": "json_schema", "json_schema": { "name": "review", "schema": schema } });
+    let sent = body(json!({ "tools": [tool(true), tool(false)], "response_format": format }));
+    let described = json!({ "type": "integer", "description": "Stars (minimum: 1, maximum: 5)" });
+    assert_eq!(
+        sent["output_config"]["format"]["schema"]["properties"]["minimum"],
+        described
+    );
+    assert_eq!(
+        sent["tools"][0]["input_schema"]["properties"]["minimum"],
+        described
+    );
+    assert_eq!(sent["tools"][1]["input_schema"], schema);
+}
+
+#[test]
 fn untranslatable_fields_are_rejected_and_ignored_hints_listed() {
     let audio = json!({ "messages": [{ "role": "user", "content": [{ "type": "input_audio" }] }] });
     for (client, more, provider, name) in [
         (Chat, json!({ "seed": 1 }), Responses, "`seed`"),
         (Chat, json!({ "stop": ["End", ""] }), Responses, "`stop`"),
-        (
-            Chat,
-            json!({ "response_format": { "type": "json_object" } }),
-            Messages,
-            "`json_object`",
-        ),
         (Chat, audio, Messages, "`input_audio`"),
         (
             Responses,

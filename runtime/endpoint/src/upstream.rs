@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::json::{Object, ParseResult};
 use crate::prompt::Prompt;
+pub use crate::prompt::drop_model_settings;
 use crate::request::{add_instructions, body, conversation_field};
 use crate::{StopSequences, references, survey};
 

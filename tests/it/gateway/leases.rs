@@ -257,7 +257,7 @@ fn a_task_that_was_never_delivered_uses_no_attempt() {
 }
 
 #[test]
-fn a_job_file_can_name_a_declared_role() {
+fn a_job_file_or_the_command_can_name_a_declared_role() {
     let model = model();
     let served = daemon(&model, "");
     let worker = Worker::of(&served, "default");
@@ -272,5 +272,9 @@ fn a_job_file_can_name_a_declared_role() {
         worker.lease(NONE).say(&finish());
         running.end().ok();
         assert_eq!(place.read("anthill-out/ticket/ticket.md"), "Done.\n");
+        let running = place.launch(["run", "support", "--goal", "Help.", flag]);
+        worker.lease(NONE).say(&finish());
+        running.end().ok();
+        assert_eq!(place.read("anthill-out/support/support.md"), "Done.\n");
     }
 }

@@ -107,6 +107,46 @@ fn identical_calls_replay_in_arrival_order() {
 }
 
 #[test]
+fn a_read_runs_beside_a_model_call_and_waits_for_it_only_for_budget() {
+    for steps_max in [2, 100] {
+        let is_released = Arc::new(AtomicBool::new(false));
+        let released = Arc::clone(&is_released);
+        let model = ModelServer::start(move |call| {
+            wait_for("the read", || released.load(Ordering::SeqCst).then_some(()));
+            call.says("Hello.")
+        });
+        let served = daemon(&model, "");
+        let worker = Worker::of(&served, "web");
+        worker.submit(NONE, &json!({ "work": { "steps_per_task_max": steps_max } }));
+        let task = worker.lease(NONE);
+        let reads = ["a", "b"].map(|key| step("look", key, "read"));
+        let (reply, first, second) = std::thread::scope(|scope| {
+            let asking = scope.spawn(|| task.say(&ask("Write.")));
+            wait_for("the request", || model.calls().pop());
+            let first = task.done(&task.say(&reads[0]), "seen");
+            let done = json!({ "done": { "id": task.say(&reads[1])["run"]["id"], "ok": true } });
+            let ending = scope.spawn({
+                let task = &task;
+                move || task.send(&done).status
+            });
+            is_released.store(true, Ordering::SeqCst);
+            (
+                asking.join().expect("a reply"),
+                first,
+                ending.join().expect("a reply"),
+            )
+        });
+        assert_eq!(second, if steps_max == 2 { 402 } else { 200 });
+        if second == 200 {
+            let served = served.after_kill();
+            let task = worker.at(&served).lease(NONE);
+            assert_eq!([task.say(&ask("Write.")), task.say(&reads[0])], [reply, first]);
+            assert_eq!(model.calls().len(), 1);
+        }
+    }
+}
+
+#[test]
 fn broken_stream_is_replayed_from_its_retry() {
     let tries = AtomicU64::new(0);
     let model = ModelServer::start(move |call| match tries.fetch_add(1, Ordering::SeqCst) {

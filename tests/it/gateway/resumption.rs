@@ -278,7 +278,7 @@ fn a_chain_of_responses_in_a_task_is_replayed() {
 }
 
 #[test]
-fn changed_timestamp_is_replayed_only_before_a_write() {
+fn current_time_may_differ_with_or_without_a_write() {
     let model = model();
     let served = daemon(&model, "");
     let worker = Worker::of(&served, "web");
@@ -299,12 +299,21 @@ fn changed_timestamp_is_replayed_only_before_a_write() {
     assert_eq!(task.call(CHAT, &at(&format!("Order 7 at {now}"))).status, 200);
     assert_eq!((task.say(&refund), model.calls().len()), (paid, 2));
     task.call(CHAT, &at(&format!("Weather at {now}")));
-    assert_eq!(model.calls().len(), 3);
+    assert_eq!(model.calls().len(), 2);
     task.say(&again());
 
     let other_order = worker.lease(NONE).call(CHAT, &at(&format!("Order 8 at {now}")));
     assert_eq!(other_order.status, 409);
-    assert_eq!(served.wait_until(&job, "paused")["reason"], "diverged");
+    let paused = served.wait_until(&job, "paused");
+    assert_eq!(paused["reason"], "diverged");
+    let difference =
+        "`/raw/items/0/content`: it was `\"Order 7 at <time>Z\"` and is now `\"Order 8 at <time>Z\"`";
+    assert!(
+        paused["detail"]
+            .as_str()
+            .is_some_and(|detail| detail.contains(difference)),
+        "{paused}"
+    );
 }
 
 #[test]

@@ -149,7 +149,7 @@ fn meaning(reason: ReasonCode) -> String {
             "The model provider rejected the request or failed permanently; the task's detail has the provider's error."
         }
         ReasonCode::Poison => {
-            "The same input repeatedly crashed its worker or made its handler raise an error, or the same job repeatedly crashed the daemon; retry a failed task with `anthill job invalidate`, and a paused job with `anthill job resume JOB`."
+            "The same input repeatedly crashed its worker, or the same job repeatedly crashed the daemon; retry a failed task with `anthill job invalidate`, and a paused job with `anthill job resume JOB`."
         }
         ReasonCode::Cancelled => "The job was cancelled with `anthill job cancel`.",
         ReasonCode::Interrupted => "The process was interrupted; resume with `anthill job resume JOB`.",

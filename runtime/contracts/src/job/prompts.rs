@@ -26,7 +26,7 @@ impl PromptVersion {
 }
 
 /// A reason to doubt the result of a task that did not fail.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum TaskWarning {
@@ -38,6 +38,8 @@ pub enum TaskWarning {
     ResultUnread,
     /// Results or turns that the model had seen were left out of its later prompts.
     ContextShortened,
+    /// anthill refused a request of the task's program for this reason, and the program may have ignored the error.
+    CallRefused(String),
 }
 
 impl fmt::Display for TaskWarning {
@@ -49,6 +51,7 @@ impl fmt::Display for TaskWarning {
             }
             Self::ResultUnread => "the model answered without reading all of a long tool result",
             Self::ContextShortened => "earlier results or turns were left out to fit the context limit",
+            Self::CallRefused(reason) => return write!(f, "one of its requests was refused: {reason}"),
         })
     }
 }

@@ -12,6 +12,23 @@ use crate::json::{Object, ParseResult, Raw, object, to_raw};
 /// Maximum depth to which a schema is searched for objects.
 const SCHEMA_DEPTH_MAX: usize = 32;
 
+/// The schema keywords that this API rejects in output formats and strict tools.
+const BOUNDS: [&str; 10] = [
+    "minimum",
+    "maximum",
+    "exclusiveMinimum",
+    "exclusiveMaximum",
+    "multipleOf",
+    "minLength",
+    "maxLength",
+    "minItems",
+    "maxItems",
+    "uniqueItems",
+];
+
+const JSON_MODE: &str =
+    "Respond with one JSON object and nothing else: no code fence, and no text before or after it.";
+
 pub(super) fn read(prompt: &mut Prompt, body: &mut Object) -> ParseResult<()> {
     let system = prompt.read_content(body.remove("system"), read_part)?;
     if !system.is_empty() {
@@ -185,6 +202,15 @@ fn conversation(prompt: &mut Prompt) -> ParseResult<(Option<String>, Vec<Object>
 }
 
 pub(super) fn write(prompt: &mut Prompt) -> ParseResult<Object> {
+    // This API has no JSON mode.
+    if prompt
+        .format
+        .take_if(|format| format.get("schema").is_none())
+        .is_some()
+    {
+        let instruction = PromptContent::Text(JSON_MODE.to_owned());
+        prompt.add_message(MessageRole::System, vec![instruction]);
+    }
     let (system, messages) = conversation(prompt)?;
     if prompt.tools.iter().any(|tool| tool.is_custom) {
         return unsupported("a custom tool");
@@ -192,6 +218,7 @@ pub(super) fn write(prompt: &mut Prompt) -> ParseResult<Object> {
     let tools = prompt.tools.iter().map(|tool| {
         let schema = tool.schema.clone().unwrap_or_else(|| to_raw(&object! { "type" => "object" }));
         let strict = tool.strict.filter(|strict| *strict);
+        let schema = if strict.is_some() { close_schema(&schema, 0) } else { schema };
         object! { "name" => tool.name, "description" => tool.description, "input_schema" => schema, "strict" => strict }.without_nulls()
     });
     let tools = Some(tools.collect::<Vec<_>>()).filter(|tools| !tools.is_empty());
@@ -208,10 +235,9 @@ pub(super) fn write(prompt: &mut Prompt) -> ParseResult<Object> {
     let mut body =
         object! { "system" => system, "messages" => messages, "tools" => tools, "tool_choice" => choice }
             .without_nulls();
-    if let Some(format) = &prompt.format {
-        let Some(schema) = format.get("schema") else {
-            return unsupported("json_object");
-        };
+    if let Some(format) = &prompt.format
+        && let Some(schema) = format.get("schema")
+    {
         body.set_at(
             "output_config.format",
             &object! { "type" => "json_schema", "schema" => close_schema(schema, 0) },
@@ -247,8 +273,8 @@ fn write_part(content: &PromptContent) -> Option<Object> {
     })
 }
 
-/// Returns a schema whose objects forbid additional properties, as this API requires. Any value that matches it also
-/// matches the original.
+/// Returns a schema in the form that this API requires: its objects forbid additional properties, and its bounds are
+/// stated in descriptions.
 fn close_schema(schema: &RawValue, depth: usize) -> Raw {
     let Some(mut object) = serde_json::from_str::<Object>(schema.get())
         .ok()
@@ -275,6 +301,14 @@ fn close_schema(schema: &RawValue, depth: usize) -> Raw {
     });
     if object.get("properties").is_some() && object.get("additionalProperties").is_none() {
         object.set("additionalProperties", &false);
+    }
+    let bounds = BOUNDS
+        .iter()
+        .filter_map(|name| Some(format!("{name}: {}", object.remove(name)?)));
+    let bounds = bounds.collect::<Vec<_>>().join(", ");
+    if !bounds.is_empty() {
+        let description = format!("{} ({bounds})", object.text("description"));
+        object.set("description", description.trim_start());
     }
     to_raw(&object)
 }

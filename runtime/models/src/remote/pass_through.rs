@@ -7,7 +7,9 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::model::{Effort, ModelApi, ModelReply, ModelRequest, RawRequest};
 use anthill_endpoint::json::Object;
 use anthill_endpoint::survey::NEVER_ALLOWED;
-use anthill_endpoint::upstream::{UpstreamRequest, unknown_field, with_schema_in_prompt};
+use anthill_endpoint::upstream::{
+    UpstreamRequest, drop_model_settings, unknown_field, with_schema_in_prompt,
+};
 use serde_json::{Value, json};
 
 use super::dialect::{self, ServerDialect};
@@ -70,6 +72,30 @@ pub(super) fn surcharge(config: &ProviderConfig, request: &ModelRequest) -> u64 
         .fold(0, |sum, usd| sum.saturating_add(usd.0))
 }
 
+/// Whether anthill chose the model of a task's call, so that the client's settings were meant for another one.
+fn is_model_replaced(request: &ModelRequest, raw: &RawRequest) -> bool {
+    let named = raw.delivery.model.as_str();
+    !raw.resolved.is_plain_call && named != request.model.name() && named != request.model.to_string()
+}
+
+/// Gives the client's settings precedence over the role's. Only a setting in `body` is dropped if the provider rejects
+/// it, so the effort and the temperature move there if the request is adapted to another model.
+fn apply_client_settings(body: &mut Value, client: &mut Object, kind: ProviderKind, is_adapted: bool) {
+    for (name, pointer) in dialect::setting_fields(kind) {
+        let path = pointer[1..].replace('/', ".");
+        if !client.has(&path) {
+            continue;
+        }
+        dialect::remove_field(body, pointer);
+        if is_adapted
+            && name != "tool_choice"
+            && let Some(value) = client.remove(&path)
+        {
+            *path.split('.').fold(&mut *body, |parent, name| &mut parent[name]) = json!(value);
+        }
+    }
+}
+
 impl ModelTarget<'_> {
     /// Whether the provider is `OpenAI` itself, which supports both Chat Completions and Responses.
     fn supports_both_protocols(self) -> bool {
@@ -100,7 +126,12 @@ impl ModelTarget<'_> {
         let moved = (!self.config.structured_output)
             .then(|| with_schema_in_prompt(raw))
             .flatten();
-        let raw = moved.map_or(Cow::Borrowed(raw), Cow::Owned);
+        let mut raw = moved.map_or(Cow::Borrowed(raw), Cow::Owned);
+        let is_adapted = api.generates() && is_model_replaced(request, &raw);
+        let mut dropped = Vec::new();
+        if is_adapted {
+            dropped = drop_model_settings(raw.to_mut(), api, self.supports_both_protocols());
+        }
         let keeps_states = !dialect.drops(dialect::REASONING) && !dialect.drops(dialect::STALE_REASONING);
         let states = raw.resolved.states.iter().filter(|_| keeps_states);
         let states = states
@@ -130,13 +161,8 @@ impl ModelTarget<'_> {
                     .flatten(),
             );
         }
-        // Never drop a setting that the client chose. If the provider rejects it, the client gets that error.
-        for (_, pointer) in dialect::setting_fields(kind) {
-            if client.body.has(&pointer[1..].replace('/', ".")) {
-                dialect::remove_field(&mut body, pointer);
-            }
-        }
-        let dropped = dialect.prune(kind, &mut body, &mut optional);
+        apply_client_settings(&mut body, &mut client.body, kind, is_adapted);
+        dropped.extend(dialect.prune(kind, &mut body, &mut optional));
         let mut outgoing = PreparedRequest {
             optional,
             dropped,

@@ -14,7 +14,7 @@ impl JobState {
             JobEvent::TaskWarned { task_id, warning } => {
                 let position = self.tasks.position_or_insert(*task_id);
                 self.tasks[position].is_truncated |= *warning != TaskWarning::ContextShortened;
-                self.warned.entry(*warning).or_default().insert(position);
+                self.warned.entry(warning.clone()).or_default().insert(position);
                 return;
             }
             JobEvent::ArtifactReviewed { task_id, review } if !review.accepted() => task_id,
@@ -30,7 +30,7 @@ impl JobState {
 
     /// Returns the distinct warnings of the job's tasks.
     pub fn task_warnings(&self) -> impl Iterator<Item = TaskWarning> {
-        self.warned.keys().copied()
+        self.warned.keys().cloned()
     }
 
     /// Returns one line per warning, listing the first tasks that have it.

@@ -28,7 +28,21 @@ pub struct RawRequest {
     pub resolved: ResolvedRequestData,
 }
 
+/// The entry of [`RawRequest::betas`] that marks a client with a fallback. It is neither recorded nor sent.
+const CLIENT_FALLBACK: &str = ",anthill-fallback";
+
 impl RawRequest {
+    /// Notes that the client has another model to turn to if this one is unavailable.
+    pub fn mark_client_fallback(&mut self) {
+        self.betas.push_str(CLIENT_FALLBACK);
+    }
+
+    /// Removes the mark of [`Self::mark_client_fallback`], and returns whether it was set.
+    pub fn take_client_fallback(&mut self) -> bool {
+        let length = self.betas.strip_suffix(CLIENT_FALLBACK).map(str::len);
+        length.inspect(|length| self.betas.truncate(*length)).is_some()
+    }
+
     /// Returns the whole conversation, with references to earlier responses expanded.
     pub fn conversation(&self) -> &[String] {
         self.resolved.items.as_ref().unwrap_or(&self.items)

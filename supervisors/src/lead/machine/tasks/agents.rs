@@ -15,7 +15,7 @@ use anthill_contracts::job::task::ReasonCode;
 use super::assignment::{
     AgentAssignment, AgentTask, author_role, default_model, routed_model, task_degradation,
 };
-use super::crashes::CrashHandler;
+use super::crashes::{CrashHandler, crash_reason};
 use super::phases::TaskPhase;
 use crate::lead::machine::journal::buffer::DeferredAction;
 use crate::lead::machine::lifecycle::LeadState;
@@ -121,6 +121,7 @@ impl<B: MutantConfig> Lead<B> {
             effects: self.completed_writes(key.task_id),
             writes: self.writes_of_run(key.task_id),
             open_calls: self.open_calls_of_run(key.task_id),
+            failed_writes: self.failed_writes_of_run(key.task_id),
             ..self.task_context().worker_task(key, task, spec, node)
         })
     }
@@ -182,10 +183,10 @@ impl<B: MutantConfig> Lead<B> {
         let is_supervised = self.supervisor_of(task_id).is_some();
         // If the agent had a write in flight, it must resume first to settle that write.
         if (is_supervised || self.is_supervised_by_parent_job(task_id)) && !self.has_open_write(task_id) {
-            return self.fail_task(task_id, ReasonCode::Poison, detail.to_owned());
+            return self.fail_task(task_id, crash_reason(detail), detail.to_owned());
         }
         match self.crash_handler().retry(cx, agent, detail) {
-            None if is_supervised => self.report_fault(task_id, ReasonCode::Poison, detail.to_owned()),
+            None if is_supervised => self.report_fault(task_id, crash_reason(detail), detail.to_owned()),
             None => {}
             Some(_) if self.has_failing_step(task_id) && !self.handles_failure(task_id) => {
                 self.journal.release_task(task_id);
@@ -193,7 +194,7 @@ impl<B: MutantConfig> Lead<B> {
                     format!("a step keeps failing; resume the job when its cause is fixed: {detail}");
                 self.pause(ReasonCode::ProgramFailed, detail);
             }
-            Some(detail) => self.fail_task(task_id, ReasonCode::Poison, detail),
+            Some(detail) => self.fail_task(task_id, crash_reason(&detail), detail),
         }
     }
 

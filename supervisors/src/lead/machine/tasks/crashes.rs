@@ -1,9 +1,10 @@
 //! Crash handling: charging a crashed agent's open calls, and retrying its task with backoff.
 
-use anthill_actors::agent::AgentKey;
+use anthill_actors::agent::{AgentKey, HANDLER_FAILED};
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::state::TaskState;
+use anthill_contracts::job::task::ReasonCode;
 
 use super::phases::{TaskPhase, TaskPhases};
 use super::questions;
@@ -52,7 +53,10 @@ impl CrashHandler<'_> {
                 1 => "once".to_owned(),
                 _ => format!("{crashes} times, most recently"),
             };
-            return Some(format!("its {} crashed {often}: {detail}", agent.kind.as_str()));
+            return Some(match detail.strip_prefix(HANDLER_FAILED) {
+                Some(error) => format!("{HANDLER_FAILED} {often}{error}"),
+                None => format!("its {} crashed {often}: {detail}", agent.kind.as_str()),
+            });
         }
         self.journal.emit(JobEvent::TaskRetried {
             task_id,
@@ -73,6 +77,15 @@ impl CrashHandler<'_> {
         } else {
             questions::arm_answer_timer(self.journal, task_id);
         }
+    }
+}
+
+/// Returns the reason with which a crash fails its task.
+pub(crate) fn crash_reason(detail: &str) -> ReasonCode {
+    if detail.starts_with(HANDLER_FAILED) {
+        ReasonCode::ProgramFailed
+    } else {
+        ReasonCode::Poison
     }
 }
 

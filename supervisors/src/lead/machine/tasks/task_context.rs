@@ -175,6 +175,7 @@ impl<'a> TaskContext<'a> {
             time_pauses: self.job.time_pauses,
             task_id: key.task_id,
             open_calls: BTreeSet::new(),
+            failed_writes: BTreeSet::new(),
             degradation: task.level,
             item: task.item.clone(),
             inputs,

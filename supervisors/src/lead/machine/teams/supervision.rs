@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use anthill_actors::agent::HANDLER_FAILED;
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::budget::BudgetLimits;
 use anthill_contracts::job::call::CallState;
@@ -202,7 +203,8 @@ impl<B: MutantConfig> Lead<B> {
             self.stop_cancelled_task(member);
             let is_cause = member == fault.member;
             self.journal_fault(member, if is_cause { &fault.detail } else { &beside });
-            if is_cause && fault.reason != ReasonCode::Poison {
+            let is_crash = fault.reason == ReasonCode::Poison || fault.detail.starts_with(HANDLER_FAILED);
+            if is_cause && !is_crash {
                 self.record_failure(member, fault.reason, fault.detail.clone());
             }
             self.restart_task(member, wait_ms);

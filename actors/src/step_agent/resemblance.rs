@@ -1,0 +1,130 @@
+//! Finds the recorded model call that a restarted program repeats with harmless differences: the current time, the IDs
+//! that its framework generates, and the order of its tools. Tool calls and steps are never matched in this way.
+
+use std::sync::Arc;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::job::request::JournaledRequest;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::model::ModelRequest;
+use anthill_contracts::ports::store::Store;
+use anthill_endpoint::references::with_references_inlined;
+use serde_json::{Value, json};
+
+use super::references::RequestReader;
+use super::timestamp_match::{is_similar, mask_timestamps};
+
+/// The fields that identify a message or link a tool call with its result.
+const ID_FIELDS: [&str; 4] = ["id", "call_id", "tool_call_id", "tool_use_id"];
+
+/// The fields that contain messages' parts and tool calls. IDs elsewhere, such as in arguments, are data.
+const PART_FIELDS: [&str; 2] = ["content", "tool_calls"];
+
+/// The result of comparing a request with the recorded ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Resemblance {
+    /// This step's request differs at most in generated IDs and the order of tools.
+    Equivalent(u32),
+    /// Only this step's request is equivalent apart from timestamps, and the new ones are current.
+    OtherTime(u32),
+    /// No request matches. `closest` is the step and the blob of the most similar one.
+    Different { closest: Option<(u32, Digest)> },
+}
+
+/// Compares a request with the recorded `candidates`, given by step and blob.
+pub(super) async fn search(
+    store: Arc<dyn Store>,
+    request: &ModelRequest,
+    now: Timestamp,
+    candidates: Vec<(u32, Digest)>,
+) -> Resemblance {
+    let length = |request: &ModelRequest| request.raw.as_ref().map(|raw| raw.conversation().len());
+    let normal = normalize(request);
+    let text = normal.to_string();
+    let masked = mask_timestamps(&normal).to_string();
+    let mut reader = RequestReader::new(store);
+    let mut similar = Vec::new();
+    let mut ranked = Vec::new();
+    for (seq, body) in candidates {
+        let recorded = match reader.read(body).await {
+            Ok(recorded) if length(recorded) == length(request) => normalize(recorded),
+            Ok(_) => continue,
+            Err(_) => return Resemblance::Different { closest: None },
+        };
+        if recorded == normal {
+            return Resemblance::Equivalent(seq);
+        }
+        if is_similar(&recorded.to_string(), &text, now) {
+            similar.push(seq);
+        }
+        ranked.push((
+            changed_bytes(&mask_timestamps(&recorded).to_string(), &masked),
+            seq,
+            body,
+        ));
+    }
+    match similar[..] {
+        [seq] => Resemblance::OtherTime(seq),
+        _ => Resemblance::Different {
+            closest: ranked.into_iter().min().map(|(_, seq, body)| (seq, body)),
+        },
+    }
+}
+
+/// Returns the length of what remains of the longer text without the common prefix and suffix.
+fn changed_bytes(old: &str, new: &str) -> usize {
+    let is_equal = |(old, new): &(u8, u8)| old == new;
+    let prefix = old.bytes().zip(new.bytes()).take_while(is_equal).count();
+    let suffix = old
+        .bytes()
+        .rev()
+        .zip(new.bytes().rev())
+        .take_while(is_equal)
+        .count();
+    old.len().max(new.len()).saturating_sub(prefix + suffix)
+}
+
+/// Returns a request as JSON, with its tools sorted and its IDs numbered in order of appearance.
+pub(super) fn normalize(request: &ModelRequest) -> Value {
+    let parse = |json: &[u8]| serde_json::from_slice(json).unwrap_or_else(|_| json!(json));
+    let encoded = JournaledRequest::encode(request, None).expect("a request is JSON");
+    let mut normal: Value = parse(&encoded);
+    let Some(raw) = request.raw.as_deref() else {
+        return normal;
+    };
+    let inlined = with_references_inlined(raw);
+    let raw = inlined.as_ref().unwrap_or(raw);
+    let mut fields = parse(raw.fields.as_bytes());
+    if let Some(Value::Array(tools)) = fields.get_mut("tools") {
+        tools.sort_by_cached_key(Value::to_string);
+    }
+    let mut items: Value = raw.items.iter().map(|item| parse(item.as_bytes())).collect();
+    number_ids(&mut items, &mut Vec::new());
+    normal["raw"]["fields"] = fields;
+    normal["raw"]["items"] = items;
+    normal
+}
+
+/// Replaces the IDs in a list of items with their positions in `seen`.
+fn number_ids(items: &mut Value, seen: &mut Vec<Value>) {
+    for item in items.as_array_mut().into_iter().flatten() {
+        // The provider looks these items up by their IDs.
+        if item["type"] == "item_reference" || item["type"] == "reasoning" {
+            continue;
+        }
+        for name in ID_FIELDS {
+            let Some(id) = item.get_mut(name) else { continue };
+            let number = seen.iter().position(|known| known == id).unwrap_or(seen.len());
+            let id = std::mem::replace(id, number.into());
+            seen.extend((number == seen.len()).then_some(id));
+        }
+        for name in PART_FIELDS {
+            if let Some(parts) = item.get_mut(name) {
+                number_ids(parts, seen);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
