@@ -262,10 +262,8 @@ impl Behavior for WorkerBehavior {
             let history = ports.blackboard.history(self.artifact_id(&role)).await;
             let history = history.map_err(|error| AgentFailure::defect(error.to_string()))?;
             let latest_version = history.last().cloned();
-            if let Some(posted) = self
-                .post_correction(ports, &role)
-                .filter(|_| latest_version.is_none())
-            {
+            let correction = self.post_correction(ports, &role);
+            if let Some(posted) = correction.filter(|_| latest_version.is_none()) {
                 return Ok(PreparedWork::Done(self.deliver(ports, posted).await));
             }
             if let RoleRunner::Native(name) = &role.spec.run {

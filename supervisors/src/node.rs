@@ -343,11 +343,9 @@ impl Node {
             workspace::snapshot_input(spec, &sources).await?
         };
         if !is_fork {
-            match self
-                .knowledge
-                .add_bundle_priors(&spec, bundle.roles.bundle(), provenance.teaches_as)
-                .await
-            {
+            let knowledge = &self.knowledge;
+            let adding = knowledge.add_bundle_priors(&spec, bundle.roles.bundle(), provenance.teaches_as);
+            match adding.await {
                 // The next job that uses this bundle will add its lessons.
                 Err(KnowledgeError::Away) => {
                     tracing::warn!(%job_id, "the job starts without its bundle's lessons");
@@ -361,11 +359,7 @@ impl Node {
         let choices = choices.into_iter().map(|choice| JobEvent::ChoiceMade {
             choice: Box::new(choice),
         });
-        let initial_events: Vec<JobEvent> = origin
-            .into_iter()
-            .chain(choices)
-            .chain(version.to_event())
-            .collect();
+        let initial_events = Vec::from_iter(origin.into_iter().chain(choices).chain(version.to_event()));
         let files = spec.bundle.as_ref().map_or_else(Vec::new, |_| bundle.blobs());
         let blobs = [files, copy, table].concat();
         if start == JobStart::Later {

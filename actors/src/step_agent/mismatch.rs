@@ -94,13 +94,13 @@ impl AgentState {
             Resemblance::Equivalent(seq) => seq,
             // The recorded date may be the subject of a parallel request, which is then about to arrive.
             Resemblance::OtherTime(_)
-                if !running.has_other_times
+                if !running.replay.has_other_times
                     && running.inbox.as_ref().is_some_and(|inbox| inbox.postpone()) =>
             {
                 return self.send_to_program::<()>(None);
             }
             Resemblance::OtherTime(seq) => {
-                running.has_other_times = true;
+                running.replay.has_other_times = true;
                 seq
             }
             Resemblance::Different { closest } => return self.serve_request(request, closest),
@@ -149,7 +149,7 @@ impl AgentState {
             return Ok(());
         };
         let Some(tool) = report.write else {
-            if running.is_record_only {
+            if running.replay.is_record_only {
                 return self.pause_as_diverged(format!("after a restart, {}", report.difference));
             }
             running.mismatch = Some(report.difference);

@@ -24,8 +24,8 @@ use serde::Serialize;
 use super::mismatch::{request_blob, without_state};
 use super::program_steps::recorded_tool_call;
 use super::state::{
-    AgentMessage, AgentStage, AgentState, OpenModelCalls, ProgramOutput, ProgramSteps, RunningProgram,
-    json_blob,
+    AgentMessage, AgentStage, AgentState, OpenModelCalls, ProgramOutput, ProgramSteps, ReplayMode,
+    RunningProgram, json_blob,
 };
 use super::{ComposeResult, StartedProgram, TIMEOUT_PAUSE_SUFFIX};
 use crate::agent::{AgentEvent, AgentFailure, HANDLER_FAILED};
@@ -108,8 +108,10 @@ impl AgentState {
             calls: OpenModelCalls::default(),
             steps: ProgramSteps::default(),
             mismatch: None,
-            has_other_times: false,
-            is_record_only,
+            replay: ReplayMode {
+                has_other_times: false,
+                is_record_only,
+            },
             has_refusal: false,
             tools: begin.tools.iter().map(|tool| tool.name.clone()).collect(),
             reason: String::new(),
@@ -485,7 +487,7 @@ impl AgentState {
                 }
                 self.send_to_program(Some(&answer))
             }
-            ReplayDecision::RunLive(_) if running.is_record_only => {
+            ReplayDecision::RunLive(_) if running.replay.is_record_only => {
                 self.on_mismatch(program_request, closest, None)
             }
             ReplayDecision::RunLive(StepAction::CallModel(request)) => self.open_call(request),

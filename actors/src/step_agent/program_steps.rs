@@ -61,7 +61,7 @@ impl AgentState {
                 "the record lacks requests of this run: start from the beginning".to_owned(),
             );
         };
-        running.is_record_only = false;
+        running.replay.is_record_only = false;
         for answer in &answers {
             running.remember_reply(answer);
         }

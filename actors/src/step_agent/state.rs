@@ -188,10 +188,7 @@ pub(super) struct RunningProgram {
     pub(super) steps: ProgramSteps,
     /// A replay mismatch to record with the next step.
     pub(super) mismatch: Option<String>,
-    /// Whether a request has been replayed although its timestamps differ from the recorded ones.
-    pub(super) has_other_times: bool,
-    /// Whether this run is a rehearsal's replay, in which no request may run live.
-    pub(super) is_record_only: bool,
+    pub(super) replay: ReplayMode,
     /// Whether the task has been warned about a refused request in this run.
     pub(super) has_refusal: bool,
     /// The tools that the program may call.
@@ -213,6 +210,14 @@ pub(super) struct RunningProgram {
     pub(super) rejected: (u32, Vec<Violation>),
     /// The program's standard error, once it has exited.
     pub(super) stderr: String,
+}
+
+/// How a program's requests are matched with its journal.
+pub(super) struct ReplayMode {
+    /// Whether a request has been replayed although its timestamps differ from the recorded ones.
+    pub(super) has_other_times: bool,
+    /// Whether this run is a rehearsal's replay, in which no request may run live.
+    pub(super) is_record_only: bool,
 }
 
 /// The state of the steps that a program runs itself.

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use anthill_bundle::roles::Roles;
+use anthill_contracts::job::protocol::without_exception;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::knowledge::line::quotation;
 use anthill_contracts::knowledge::signal::{
@@ -65,14 +66,15 @@ impl ToolRepairs {
             }
             return;
         }
-        let lower = output.text.to_lowercase();
+        let text = without_exception(&output.text);
+        let lower = text.to_lowercase();
         if output.is_unknown
             || self.0.len() == FAILURES_MAX
             || UNREPAIRABLE.iter().any(|words| lower.contains(words))
         {
             return;
         }
-        let error = masked_error(&output.text, &call.args);
+        let error = masked_error(text, &call.args);
         if !self
             .0
             .iter()

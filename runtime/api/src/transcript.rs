@@ -9,6 +9,7 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, SignalId, TaskId};
 use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::protocol::without_exception;
 use anthill_contracts::job::request::read_request;
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::knowledge::signal::Arm;
@@ -134,7 +135,8 @@ impl<'a> StepReader<'a> {
                     "arguments",
                     &self.read_blob::<Value>(step.request).await?["args"].to_string(),
                 );
-                parts.add("result", answer["text"].as_str().unwrap_or_default());
+                let text = answer["text"].as_str().unwrap_or_default();
+                parts.add("result", if *ok { text } else { without_exception(text) });
                 parts.add("note", answer["note"].as_str().unwrap_or_default());
                 format!("tool {tool}{}", outcome_suffix(*ok, &answer))
             }

@@ -18,6 +18,7 @@ use anthill_contracts::ports::tool::ToolFunctions;
 use anthill_rules::LivePolicy;
 use anthill_store::{ControlDb, Engine, KnowledgeDb, SqliteStore};
 use anthill_supervisors::node::{BundlePorts, NodeArguments, OpenSources};
+use futures::future::OptionFuture;
 
 use crate::boot::{self, NodeDependencies};
 use crate::config::Config;
@@ -105,7 +106,7 @@ impl<'a> NodeBuilder<'a> {
         self.start_with(|arguments| arguments).await
     }
 
-    /// Like [`start_with_arguments`](Self::start), but lets `wrap` replace the node's ports, for example to record calls or inject
+    /// Like [`Self::start`], but lets `wrap` replace the node's ports, for example to record calls or inject
     /// faults.
     pub async fn start_with(
         self,
@@ -131,13 +132,11 @@ impl<'a> NodeBuilder<'a> {
             None => TraceExportHandle::start(&config, Arc::clone(&stores.patient), control, &clock)?,
             Some(_) => None,
         };
-        let (enrollment, archive) = match of_cluster {
-            Some(shared) => {
-                let facts = Arc::clone(&shared.facts);
-                Some(enroll(&config, &*stores.knowledge, &*shared.control, facts, &clock).await?).unzip()
-            }
-            None => (None, None),
-        };
+        let enrolling = of_cluster.map(|shared| {
+            let facts = Arc::clone(&shared.facts);
+            enroll(&config, &*stores.knowledge, &*shared.control, facts, &clock)
+        });
+        let (enrollment, archive) = OptionFuture::from(enrolling).await.transpose()?.unzip();
 
         let store = Arc::clone(&stores.patient) as _;
         let has_limits = self.trial_dir.is_none() && policy::limits_tenants(real);
@@ -174,9 +173,9 @@ impl<'a> NodeBuilder<'a> {
         let mut arguments =
             boot::build_node_arguments(&config, dependencies, parts.policy, self.functions, logins);
         arguments.node_id = parts.node_id;
-        arguments.open_sources = parts
-            .stores
-            .map_or(arguments.open_sources, |own| own.open_sources);
+        if let Some(cluster) = parts.stores {
+            arguments.open_sources = cluster.open_sources;
+        }
         let node = boot::start_with_arguments(wrap(arguments)).await?;
         node.offer_turn_writes(writes::loader(boot::lazy_control(real), Arc::clone(&clock)));
         Ok(LocalNode {

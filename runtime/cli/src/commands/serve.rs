@@ -63,7 +63,7 @@ async fn run(
         untold = ends
             .iter()
             .try_for_each(|(job_id, end)| print_job_end(*job_id, end, console))
-            .err()
+            .err();
     };
     let stopped = tokio::select! {
         stopped = daemon.stop(tell) => stopped,

@@ -46,7 +46,7 @@ impl Prompt {
             };
             match line {
                 Some(line) if line.len() >= LINE_BYTES_MAX => {
-                    print_line("the line is too long for a terminal")
+                    print_line("the line is too long for a terminal");
                 }
                 Some(line) => return Some(String::from_utf8_lossy(&line).trim().to_owned()),
                 None => {

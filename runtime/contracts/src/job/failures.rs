@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::TaskId;
 use crate::job::call::CallCounts;
+use crate::job::protocol::without_exception;
 use crate::job::status::JobStatus;
 
 /// Maximum length of a failure message, in characters.
@@ -57,7 +58,7 @@ impl FailureSummary {
     /// Condenses a message to one short line. A long message keeps both its start and its end, because a traceback has
     /// its error at the end.
     pub fn message(text: &str) -> String {
-        let line: Vec<char> = text
+        let line: Vec<char> = without_exception(text)
             .split_whitespace()
             .collect::<Vec<_>>()
             .join(" ")

@@ -217,6 +217,12 @@ impl ProgramMessage {
     }
 }
 
+/// Returns a step's text without the record that an SDK appends to a failure, from which it restores the exception.
+pub fn without_exception(text: &str) -> &str {
+    text.split_once("\nanthill/exception ")
+        .map_or(text, |(message, _)| message)
+}
+
 /// Whether a request's `path` includes the step with this `id`.
 pub fn is_within(path: &str, id: &str) -> bool {
     path.match_indices('/').any(|(at, _)| path[..at].ends_with(id))

@@ -3,6 +3,7 @@
 use anthill_contracts::id::{ApprovalId, TaskId};
 use anthill_contracts::job::bundle::tool_role_name;
 use anthill_contracts::job::call::CallState;
+use anthill_contracts::job::protocol::without_exception;
 use anthill_contracts::job::state::LedgerEntry;
 use anthill_contracts::ports::calls::CallRow;
 use anthill_contracts::ports::clock::Timestamp;
@@ -40,7 +41,7 @@ impl JobFold {
             tool: entry.tool.clone(),
             effect: entry.effect,
             state: entry.state,
-            detail: entry.detail.clone(),
+            detail: without_exception(&entry.detail).to_owned(),
             decision: entry.decision,
             rule: entry.rule.clone(),
             approval: entry.approval.as_deref().cloned(),

@@ -11,6 +11,7 @@ use anthill_contracts::job::conversation::{
 };
 use anthill_contracts::job::event::PROMPTS_FORMAT;
 use anthill_contracts::job::prompts::TaskWarning;
+use anthill_contracts::job::protocol::without_exception;
 use anthill_contracts::job::state::JobState;
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::task::ReasonCode;
@@ -374,7 +375,11 @@ async fn collect_calls(
                 tool,
                 arguments,
                 state: if ok { CallState::Done } else { CallState::Failed },
-                result: output.text,
+                result: if ok {
+                    output.text
+                } else {
+                    without_exception(&output.text).to_owned()
+                },
             },
         ));
     }

@@ -5,6 +5,7 @@
 //! the journal's blobs, from which the secrets of programs and tools are already removed.
 
 use anthill_contracts::digest::Digest;
+use anthill_contracts::job::protocol::without_exception;
 use anthill_contracts::job::request::{JournaledRequest, RequestDelta};
 use anthill_contracts::ports::model::{Message, ModelReply, ModelRequest, StopReason};
 use anthill_contracts::ports::store::BlobStore;
@@ -106,12 +107,17 @@ fn model_call_attributes(mut request: ModelRequest, reply: &ModelReply) -> Vec<K
 }
 
 fn tool_call_attributes(call: &ToolCall, output: &ToolOutput) -> Vec<KeyValue> {
+    let result = if output.ok {
+        &output.text
+    } else {
+        without_exception(&output.text)
+    };
     vec![
         string_attribute(
             "gen_ai.tool.call.arguments",
             truncate_content(&call.args.to_string()),
         ),
-        string_attribute("gen_ai.tool.call.result", truncate_content(&output.text)),
+        string_attribute("gen_ai.tool.call.result", truncate_content(result)),
     ]
 }
 
