@@ -35,7 +35,7 @@ pub const KEYED_CALL_PREFIX: &str = "key:";
 
 /// Maximum number of recorded model calls that a request is compared with, and of fruitless searches in a row. It equals
 /// the number of calls that can be in flight.
-const SEARCH_MAX: u32 = 64;
+const SEARCH_MAX: usize = 64;
 
 /// A recorded request with its answer.
 #[derive(Debug, Clone, PartialEq)]
@@ -126,6 +126,15 @@ pub struct Mismatch {
     pub write: Option<String>,
 }
 
+/// The recorded model calls that a request is compared with.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReplayCandidates {
+    /// The sequence number and blob digest of each, in request order.
+    pub calls: Vec<(u32, Digest)>,
+    /// Whether a recorded write follows them.
+    pub precede_write: bool,
+}
+
 /// The replay and step state of one run of a program.
 #[derive(Debug)]
 pub struct ProgramLoop {
@@ -135,6 +144,8 @@ pub struct ProgramLoop {
     /// The entries not yet replayed, by sequence number. `by_request` indexes them by digest.
     unreplayed: BTreeMap<u32, ReplayEntry>,
     by_request: BTreeMap<Digest, VecDeque<u32>>,
+    /// The sequence numbers of all entries, in request order.
+    request_order: Vec<u32>,
     repeats: Vec<Digest>,
     /// The recorded writes that the program has not requested again yet.
     writes: Writes,
@@ -146,7 +157,7 @@ pub struct ProgramLoop {
     replayed_to: u32,
     has_mismatched: bool,
     /// The number of searches in a row that found no resembling request.
-    failed_searches: u32,
+    failed_searches: usize,
     /// The steps in flight. Only model calls, and requests inside a step, run concurrently with another step.
     steps: BTreeMap<StepId, StepAction>,
     /// The sequence number of this run's first step, and the number of steps that it has started concurrently with
@@ -166,6 +177,7 @@ impl ProgramLoop {
             task_id,
             first_seq: record.first_seq.unwrap_or(next_seq),
             next_seq,
+            request_order: record.answers.iter().map(|known| known.seq).collect(),
             unreplayed: record
                 .answers
                 .into_iter()
@@ -261,13 +273,16 @@ impl ProgramLoop {
     pub fn skip_answered(&mut self, replies: usize, calls: &[Digest]) -> Option<Vec<RuntimeMessage>> {
         let mut counts = BTreeMap::<Digest, usize>::new();
         let mut seen = Vec::new();
+        let mut repeats = self.repeats.clone();
         for request in calls {
             let count = counts.entry(*request).or_default();
             match self.by_request.get(request).and_then(|steps| steps.get(*count)) {
                 Some(seq) => seen.push(*seq),
-                // A read with an unknown outcome has no recorded answer.
-                None if self.repeats.contains(request) => {}
-                None => return None,
+                // The program has seen this failure, so a later identical request does not replace it.
+                None => {
+                    let place = repeats.iter().position(|repeat| repeat == request)?;
+                    repeats.swap_remove(place);
+                }
             }
             *count += 1;
         }
@@ -286,6 +301,7 @@ impl ProgramLoop {
             left -= usize::from(!is_refusal);
             seen.push(known.seq);
         }
+        self.repeats = repeats;
         let taken = seen
             .into_iter()
             .chain(inner)
@@ -364,30 +380,38 @@ impl ProgramLoop {
         })
     }
 
-    /// Returns the sequence numbers and blob digests of the recorded model calls that an unrecorded one may stand for:
-    /// those before the first unreplayed write, which the program may have made in parallel.
-    pub fn search_candidates(&mut self) -> Vec<(u32, Digest)> {
+    /// Returns the recorded model calls that an unrecorded one may stand for: those before the first unreplayed write,
+    /// which the program may have made in parallel.
+    pub fn search_candidates(&self) -> ReplayCandidates {
         let is_write = |known: &&ReplayEntry| {
             known
                 .call
                 .as_ref()
                 .is_some_and(|call| self.writes.contains_key(&call.id))
         };
-        let end = match self.unreplayed.values().find(is_write) {
+        let write = self.unreplayed.values().find(is_write);
+        let end = match write {
             Some(write) => write.seq,
             None if self.failed_searches < SEARCH_MAX => u32::MAX,
             None => 0,
         };
-        // Replaying a request resets the count.
-        self.failed_searches = self.failed_searches.saturating_add(1);
-        let calls = self
-            .unreplayed
-            .range(..end)
-            .filter(|(_, known)| known.call.is_none());
-        calls
-            .map(|(seq, known)| (*seq, known.body))
-            .take(SEARCH_MAX as usize)
-            .collect()
+        let entries = self
+            .request_order
+            .iter()
+            .filter_map(|seq| self.unreplayed.get(seq));
+        let calls = entries.filter(|known| known.call.is_none() && known.seq < end);
+        ReplayCandidates {
+            calls: calls
+                .map(|known| (known.seq, known.body))
+                .take(SEARCH_MAX)
+                .collect(),
+            precede_write: write.is_some(),
+        }
+    }
+
+    /// Records that a request resembles none of the candidates.
+    pub const fn count_failed_search(&mut self) {
+        self.failed_searches += 1;
     }
 
     /// Returns the tool of a recorded or approved write that the program has not requested again.

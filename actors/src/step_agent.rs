@@ -78,6 +78,9 @@ pub use crate::step_loop::{AgentAnswer, POST_ARTIFACT};
 pub use recording::Recording;
 pub use transcript::{AgentHistory, replay};
 
+/// The HTTP status that reports an outage to a program with its own fallback. Clients do not retry it.
+pub(crate) const OUTAGE_STATUS: u16 = 424;
+
 /// The suffix of the failure detail when a job pauses because an SDK worker timed out.
 pub const TIMEOUT_PAUSE_SUFFIX: &str = ": resume the job to double the `seconds_max` of its workers";
 

@@ -103,6 +103,9 @@ pub struct WorkerTask {
     pub open_calls: BTreeSet<ToolCallId>,
     /// The writes of this round that had no effect.
     pub failed_writes: BTreeSet<ToolCallId>,
+    /// Whether each open call is a retry of such a write. Any other may be the program's reaction to a failure, which
+    /// must then be replayed.
+    pub may_retry_writes: bool,
     /// The previous model's rejected work, if the job is configured to show it after an escalation.
     pub rejected_work: Option<RejectedWork>,
     /// The knowledge shown to the agent.

@@ -290,9 +290,9 @@ fn crash_is_reported_and_loses_no_step_by_default() {
     node.place.run(["tree", "--crash", "boss"]).refused(6, "AH0412");
     node.place.run(["tree", "--crash", "boss-sub2"]).ok();
     let row = wait_for("the restart", || {
-        Some(running(&node, "b")).filter(|row| row["restarts"] == 1)
+        Some(running(&node, "b")).filter(|row| row["restarts"] == 1 && row["mailbox"] == 0)
     });
-    assert_eq!((&row["role"], &row["mailbox"]), (&json!("hand"), &json!(0)));
+    assert_eq!(row["role"], "hand");
     let tree = node.place.run(["tree", &job_id]).ok();
     assert!(
         tree.contains("└ hand boss-sub2") && tree.contains("last cause: crashed on request"),

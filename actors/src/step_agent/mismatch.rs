@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::references::RequestReader;
 use super::resemblance::{self, Resemblance};
 use super::state::{AgentMessage, AgentStage, AgentState, MismatchReport, json_blob};
-use super::timestamp_match;
+use super::timestamp_match::{self, JobPeriod};
 use crate::agent::{AgentEvent, AgentFailure};
 use crate::program_loop::ProgramRequest;
 
@@ -54,12 +54,11 @@ impl AgentState {
         &mut self,
         program_request: &ProgramRequest,
     ) -> Result<bool, ActorProcessingErr> {
-        let (AgentStage::Program(running), ProgramRequest::Model(request)) =
-            (&mut self.stage, program_request)
+        let (AgentStage::Program(running), ProgramRequest::Model(request)) = (&self.stage, program_request)
         else {
             return Ok(false);
         };
-        let machine = &mut running.machine;
+        let machine = &running.machine;
         if request.raw.is_none()
             || !machine.has_unreplayed()
             || machine
@@ -69,14 +68,14 @@ impl AgentState {
             return Ok(false);
         }
         let candidates = machine.search_candidates();
-        if candidates.is_empty() {
+        if candidates.calls.is_empty() {
             return Ok(false);
         }
-        let now = self.arguments.ports.clock.now();
+        let period = JobPeriod::of(self.arguments.job_id, self.arguments.ports.clock.now());
         let store = Arc::clone(&self.arguments.ports.store);
         let request = Arc::clone(request);
         self.spawn(self.arguments.span.clone(), async move {
-            let found = resemblance::search(store, &request, now, candidates).await;
+            let found = resemblance::search(store, &request, period, candidates).await;
             AgentMessage::Searched(ProgramRequest::Model(request), found)
         });
         Ok(true)
@@ -103,7 +102,10 @@ impl AgentState {
                 running.replay.has_other_times = true;
                 seq
             }
-            Resemblance::Different { closest } => return self.serve_request(request, closest),
+            Resemblance::Different { closest } => {
+                running.machine.count_failed_search();
+                return self.serve_request(request, closest);
+            }
         };
         let Some(known) = running.machine.mark_replayed(seq) else {
             return self.serve_request(request, None);

@@ -23,6 +23,7 @@ use anthill_otp::mailbox::Envelope;
 use ractor::ActorProcessingErr;
 use tracing::debug_span;
 
+use super::OUTAGE_STATUS;
 use super::cache::CacheSlot;
 use super::model_attempt::{ModelAttempt, ModelAttemptContext};
 use super::recording::Recording;
@@ -294,8 +295,7 @@ fn with_outage_for_client(reply: Result<ModelReply, ModelError>) -> Result<Model
         _ => return reply,
     };
     let error = UserError::new(&codes::MODEL_UNAVAILABLE, format!("`{model}` is unavailable"));
-    // Clients do not retry this status.
-    let rejection = anthill_endpoint::rejection_reply(&error, 424, &Object::default());
+    let rejection = anthill_endpoint::rejection_reply(&error, OUTAGE_STATUS, &Object::default());
     let Ok(mut billed) = reply else {
         return Ok(rejection);
     };

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::job::request::JournaledRequest;
-use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::model::ModelRequest;
 use anthill_contracts::ports::store::Store;
 use anthill_endpoint::references::with_references_inlined;
 use serde_json::{Value, json};
 
 use super::references::RequestReader;
-use super::timestamp_match::{is_similar, mask_timestamps};
+use super::timestamp_match::{JobPeriod, TimeChange, mask_timestamps, time_change};
+use crate::program_loop::ReplayCandidates;
 
 /// The fields that identify a message or link a tool call with its result.
 const ID_FIELDS: [&str; 4] = ["id", "call_id", "tool_call_id", "tool_use_id"];
@@ -23,20 +23,21 @@ const PART_FIELDS: [&str; 2] = ["content", "tool_calls"];
 /// The result of comparing a request with the recorded ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Resemblance {
-    /// This step's request differs at most in generated IDs and the order of tools.
+    /// This step's request differs at most in generated IDs, the order of tools and the time that has passed.
     Equivalent(u32),
-    /// Only this step's request is equivalent apart from timestamps, and the new ones are current.
+    /// Only this step's request is equivalent apart from timestamps, but they may be its subject.
     OtherTime(u32),
     /// No request matches. `closest` is the step and the blob of the most similar one.
     Different { closest: Option<(u32, Digest)> },
 }
 
-/// Compares a request with the recorded `candidates`, given by step and blob.
+/// Compares a request with the recorded `candidates`, given by step and blob. A timestamp from before the job may differ
+/// only if a write follows, because the job would otherwise pause; without one, the call is simply made again.
 pub(super) async fn search(
     store: Arc<dyn Store>,
     request: &ModelRequest,
-    now: Timestamp,
-    candidates: Vec<(u32, Digest)>,
+    period: JobPeriod,
+    candidates: ReplayCandidates,
 ) -> Resemblance {
     let length = |request: &ModelRequest| request.raw.as_ref().map(|raw| raw.conversation().len());
     let normal = normalize(request);
@@ -45,7 +46,7 @@ pub(super) async fn search(
     let mut reader = RequestReader::new(store);
     let mut similar = Vec::new();
     let mut ranked = Vec::new();
-    for (seq, body) in candidates {
+    for (seq, body) in candidates.calls {
         let recorded = match reader.read(body).await {
             Ok(recorded) if length(recorded) == length(request) => normalize(recorded),
             Ok(_) => continue,
@@ -54,17 +55,20 @@ pub(super) async fn search(
         if recorded == normal {
             return Resemblance::Equivalent(seq);
         }
-        if is_similar(&recorded.to_string(), &text, now) {
-            similar.push(seq);
-        }
+        let change = time_change(&recorded.to_string(), &text, period);
+        let change = change.filter(|change| *change != TimeChange::Stale || candidates.precede_write);
+        similar.extend(change.map(|change| (change, seq)));
         ranked.push((
             changed_bytes(&mask_timestamps(&recorded).to_string(), &masked),
             seq,
             body,
         ));
     }
+    let best = similar.iter().map(|(change, _)| *change).min();
+    similar.retain(|(change, _)| Some(*change) == best);
     match similar[..] {
-        [seq] => Resemblance::OtherTime(seq),
+        [(TimeChange::Clock, seq), ..] => Resemblance::Equivalent(seq),
+        [(_, seq)] => Resemblance::OtherTime(seq),
         _ => Resemblance::Different {
             closest: ranked.into_iter().min().map(|(_, seq, body)| (seq, body)),
         },

@@ -31,7 +31,9 @@ use crate::inbox::Listener;
 use crate::program_loop::{RecordedCall, ReplayEntry, ReplayLog, StoredReply};
 use crate::prompts::history;
 use crate::prompts::{chosen_strategies, leading_header, signal_lines};
-use crate::step_agent::{AgentPorts, Behavior as _, POST_ARTIFACT, PreparedWork, StartedProgram};
+use crate::step_agent::{
+    AgentPorts, Behavior as _, OUTAGE_STATUS, POST_ARTIFACT, PreparedWork, StartedProgram,
+};
 
 /// Starts the program of a role.
 pub(super) async fn start(
@@ -280,6 +282,8 @@ pub(super) async fn load_replay_log(
                     .await?
                     .whole
                     .unwrap_or(request);
+                // A call that met an outage is replaced by its retry.
+                answers.retain(|known: &ReplayEntry| known.request != request || !is_outage(known));
                 (RuntimeMessage::from(&*reply), None)
             }
             StepKind::Tool { call_id: id, .. } => {
@@ -324,26 +328,37 @@ pub(super) async fn load_replay_log(
 }
 
 /// Lets the calls run again after whose failure the program exited. This is safe for unknown outcomes, which only reads
-/// can have, and for writes without effect.
+/// can have, for writes without effect, and for model calls that met an outage.
 fn repeat_last_failures(task: &WorkerTask, log: &mut ReplayLog) {
     while let Some(last) = log.answers.last() {
-        // An open call may be the program's reaction to the failure. Requests inside the write would get new IDs, and
-        // so would be sent twice.
+        // Requests inside the write would get new IDs, and so would be sent twice.
         let write = failed_write(task, last).filter(|id| {
             let labels = log
                 .answers
                 .iter()
                 .filter_map(|known| Some(&known.call.as_ref()?.label));
             let mut paths = labels.chain(log.paths.values());
-            log.open_calls.is_empty() && !paths.any(|path| is_within(path, &id.to_string()))
+            task.may_retry_writes && !paths.any(|path| is_within(path, &id.to_string()))
         });
-        if write.is_none() && !is_unknown(last) {
+        if write.is_some() || is_unknown(last) {
+            log.repeats.push(last.request);
+        } else if !is_outage(last) || !task.may_retry_writes {
             break;
         }
-        log.repeats.push(last.request);
         log.retired.extend(write);
         log.answers.pop();
     }
+}
+
+/// Whether a model call was answered with an outage, because the program had a fallback.
+fn is_outage(known: &ReplayEntry) -> bool {
+    let RuntimeMessage::Reply(reply) = &known.answer else {
+        return false;
+    };
+    matches!(
+        reply.raw.as_ref().and_then(|raw| raw.refusal.as_ref()),
+        Some((OUTAGE_STATUS, _))
+    )
 }
 
 /// Returns the ID of a recorded call if it is a write that had no effect.

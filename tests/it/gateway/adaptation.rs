@@ -1,5 +1,8 @@
 //! A task's model calls: their adaptation to a model that anthill chose, and the agent's own fallback.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
 use anthill_kit::model_server::Response;
 
 use super::endpoint::{CHAT, chat};
@@ -58,4 +61,27 @@ fn an_outage_reaches_an_agent_that_has_a_fallback_also_on_replay() {
         model.calls().len()
     });
     assert_eq!(sent[0], sent[1]);
+}
+
+#[test]
+fn an_outage_that_ended_the_handler_is_not_replayed() {
+    let is_down = Arc::new(AtomicBool::new(true));
+    let down = Arc::clone(&is_down);
+    let model = ModelServer::start(move |call| {
+        if down.load(Ordering::SeqCst) {
+            return Response::json(503, &json!({ "error": { "message": "overloaded" } }));
+        }
+        call.says("Hello.")
+    });
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    worker.submit(NONE, &json!({ "model": "builtin/extract" }));
+    let statuses = ["anthill-fallback: true\r\n", "", "anthill-fallback: true\r\n"].map(|header| {
+        let task = worker.lease(NONE);
+        let status = call(&task, header, NONE).status;
+        is_down.store(false, Ordering::SeqCst);
+        task.say(&json!({ "fail": { "message": "crashed", "again": true } }));
+        status
+    });
+    assert_eq!(statuses, [424, 200, 200]);
 }

@@ -92,6 +92,44 @@ fn resume_skips_replay_only_for_journaled_steps() {
 }
 
 #[test]
+fn a_failure_that_a_resumed_handler_has_seen_stays_on_record() {
+    let model = model();
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    worker.submit(NONE, &json!({ "work": { "attempts_max": 5 } }));
+    let post = step("post", "", "write");
+    let task = worker.lease(NONE);
+    let failed = task.say(&json!({ "done": { "id": task.say(&post)["run"]["id"], "ok": false } }));
+    task.say(&again());
+    let task = worker.lease(NONE);
+    task.say(&resume(0, &[&post]));
+    let sent = task.done(&task.say(&post), "sent");
+    task.say(&again());
+    let task = worker.lease(NONE);
+    assert_eq!([task.say(&post), task.say(&post)], [failed, sent]);
+}
+
+#[test]
+fn the_retry_of_a_failed_write_is_sent_once_approved() {
+    let model = model();
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    let job = worker.submit(NONE, NONE);
+    let charge = step("charge", "", "ask");
+    let approved = || {
+        assert_eq!(worker.lease(NONE).refused(&charge), ended());
+        served.wait_until(&job, "paused");
+        approve(&served);
+        worker.lease(NONE)
+    };
+    let task = approved();
+    task.say(&json!({ "done": { "id": task.say(&charge)["run"]["id"], "ok": false } }));
+    task.say(&again());
+    let task = approved();
+    assert_eq!(task.done(&task.say(&charge), "paid")["result"]["text"], "paid");
+}
+
+#[test]
 fn a_cancelled_or_failed_task_is_not_suspended() {
     let served = daemon(&model(), "");
     let worker = Worker::of(&served, "web");
@@ -292,14 +330,18 @@ fn current_time_may_differ_with_or_without_a_write() {
     let now = anthill::contracts::ports::clock::Timestamp(now);
     task.call(CHAT, &at("Order 7 at 2020-12-30T09:59:58.12Z"));
     let paid = task.done(&task.say(&refund), "paid");
-    task.call(CHAT, &at("Weather at 2020-12-30T09:59:58.12Z"));
+    let earlier = anthill::contracts::ports::clock::Timestamp(now.0 - 61_000);
+    task.call(CHAT, &at(&format!("Weather at {earlier}")));
+    task.call(CHAT, &at("Sales at 2020-12-30T09:59:58.12Z"));
     task.say(&again());
 
     let task = worker.lease(NONE);
     assert_eq!(task.call(CHAT, &at(&format!("Order 7 at {now}"))).status, 200);
-    assert_eq!((task.say(&refund), model.calls().len()), (paid, 2));
+    assert_eq!((task.say(&refund), model.calls().len()), (paid, 3));
     task.call(CHAT, &at(&format!("Weather at {now}")));
-    assert_eq!(model.calls().len(), 2);
+    assert_eq!(model.calls().len(), 3);
+    task.call(CHAT, &at(&format!("Sales at {now}")));
+    assert_eq!(model.calls().len(), 4);
     task.say(&again());
 
     let other_order = worker.lease(NONE).call(CHAT, &at(&format!("Order 8 at {now}")));

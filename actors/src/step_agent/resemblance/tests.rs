@@ -1,5 +1,6 @@
 //! Tests of which differences between two requests are harmless.
 
+use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::model::ModelApi;
 
 use super::*;

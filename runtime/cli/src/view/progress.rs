@@ -12,6 +12,7 @@ use anthill_contracts::job::call::{ApprovalVerdict, CallCounts, CallState};
 use anthill_contracts::job::event::{Frame, JobEvent, RenderedQuestion};
 use anthill_contracts::job::failures::FailureSummary;
 use anthill_contracts::job::plan::{Plan, PlanNode};
+use anthill_contracts::job::protocol::without_exception;
 use anthill_contracts::job::rows::ROWS_NODE;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::{JobState, NodeState};
@@ -465,7 +466,7 @@ fn call_note(state: &JobState, event: &JobEvent) -> Option<ProgressNote> {
         _ => return None,
     };
     let entry = state.calls.get(call_id)?;
-    let detail = match display::shorten(&entry.detail, DETAIL_CHARS_MAX) {
+    let detail = match display::shorten(without_exception(&entry.detail), DETAIL_CHARS_MAX) {
         detail if detail.is_empty() => detail,
         detail => format!(" ({detail})"),
     };

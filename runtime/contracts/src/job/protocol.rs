@@ -428,7 +428,8 @@ pub enum RuntimeMessage {
     Reply(Box<AskReply>),
     /// An instruction to run a step now and to send `done` afterwards.
     Run {
-        /// The step's id. For a write it is the same after a restart, so it can serve as an idempotency key.
+        /// The step's id. For a write that may have had an effect, it is the same after a restart, so it can serve as an
+        /// idempotency key.
         id: String,
         /// The arguments to use, which an approver may have edited.
         args: Value,

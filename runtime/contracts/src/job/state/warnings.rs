@@ -13,7 +13,10 @@ impl JobState {
         let discarded = match event {
             JobEvent::TaskWarned { task_id, warning } => {
                 let position = self.tasks.position_or_insert(*task_id);
-                self.tasks[position].is_truncated |= *warning != TaskWarning::ContextShortened;
+                self.tasks[position].is_truncated |= !matches!(
+                    warning,
+                    TaskWarning::ContextShortened | TaskWarning::CallRefused(_)
+                );
                 self.warned.entry(warning.clone()).or_default().insert(position);
                 return;
             }

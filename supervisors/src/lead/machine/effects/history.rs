@@ -177,12 +177,13 @@ impl<B: MutantConfig> Lead<B> {
         open.map(|entry| entry.call_id).collect()
     }
 
-    /// Returns the writes of a task's current run that had no effect, unless a person has decided their outcome.
+    /// Returns the writes of a task's current run that had no effect, unless a person or a forked job decided their outcome.
     pub(crate) fn failed_writes_of_run(&self, task_id: TaskId) -> BTreeSet<ToolCallId> {
         let failed = self.journal.job.calls.of_task(task_id).filter(|entry| {
             entry.state == CallState::Failed
                 && entry.effect.writes()
                 && entry.settled_by.is_none()
+                && entry.replays.is_none()
                 && self.is_in_current_run(entry)
         });
         failed.map(|entry| entry.call_id).collect()

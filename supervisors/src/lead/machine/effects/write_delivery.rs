@@ -15,7 +15,7 @@ use anthill_contracts::id::{StepId, TaskId, ToolCallId};
 use anthill_contracts::job::blocker::Blocker;
 use anthill_contracts::job::call::{CallState, NOTE_CHARS_MAX};
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::job::protocol::is_within;
+use anthill_contracts::job::protocol::{is_within, without_exception};
 use anthill_contracts::job::state::LedgerEntry;
 use anthill_contracts::ports::tool::{BundleTool, EffectClass, WriteOutcome, WriteStep};
 use serde_json::Value;
@@ -24,6 +24,9 @@ use super::dispatch::{AfterStop, PendingCall, order_for_entry};
 use crate::lead::machine::journal::buffer::DeferredAction;
 use crate::lead::machine::messages::{LeadAction, LeadContext};
 use crate::lead::machine::{Lead, MutantConfig};
+
+/// Maximum length of the exception record in a call's detail.
+const EXCEPTION_CHARS_MAX: usize = 16_000;
 
 /// Maximum number of inconclusive sends and probes per lead before a write is in doubt.
 const TRIES_MAX: u32 = 10;
@@ -412,12 +415,15 @@ impl<B: MutantConfig> Lead<B> {
         let Some(task_id) = self.journal.job.calls.get(call_id).map(|entry| entry.task_id) else {
             return;
         };
+        // A long message must not displace the record from which an SDK restores its exception.
+        let (message, exception) = detail.split_at(without_exception(detail).len());
+        let exception = exception.chars().take(EXCEPTION_CHARS_MAX);
         let event = JobEvent::CallSettled {
             task_id,
             call_id,
             state,
             result: None,
-            detail: detail.chars().take(NOTE_CHARS_MAX).collect(),
+            detail: message.chars().take(NOTE_CHARS_MAX).chain(exception).collect(),
             by: None,
         };
         match state {

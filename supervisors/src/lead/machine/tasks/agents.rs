@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anthill_actors::agent::{AgentKey, AgentKind};
 use anthill_actors::worker::WorkerTask;
-use anthill_contracts::id::{ModelName, TaskId};
+use anthill_contracts::id::{ModelName, TaskId, ToolCallId};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::shape::NodePurpose;
 use anthill_contracts::job::spec::JobSpec;
@@ -117,11 +117,26 @@ impl<B: MutantConfig> Lead<B> {
             return Some(WorkerTask { node_outputs, ..task });
         }
         let (_, node) = self.journal.job.node_of(key.task_id)?;
+        let open_calls = self.open_calls_of_run(key.task_id);
+        let failed_writes = self.failed_writes_of_run(key.task_id);
+        let call = |id: &ToolCallId| {
+            self.journal
+                .job
+                .calls
+                .get(*id)
+                .map(|entry| (&entry.tool, entry.requested))
+        };
+        let is_retry = |open| {
+            failed_writes
+                .iter()
+                .any(|failed| failed != open && call(failed) == call(open))
+        };
         Some(WorkerTask {
+            may_retry_writes: open_calls.iter().all(is_retry),
             effects: self.completed_writes(key.task_id),
             writes: self.writes_of_run(key.task_id),
-            open_calls: self.open_calls_of_run(key.task_id),
-            failed_writes: self.failed_writes_of_run(key.task_id),
+            open_calls,
+            failed_writes,
             ..self.task_context().worker_task(key, task, spec, node)
         })
     }

@@ -176,6 +176,7 @@ impl<'a> TaskContext<'a> {
             task_id: key.task_id,
             open_calls: BTreeSet::new(),
             failed_writes: BTreeSet::new(),
+            may_retry_writes: true,
             degradation: task.level,
             item: task.item.clone(),
             inputs,
