@@ -234,8 +234,8 @@ impl BenchRig {
         }
     }
 
-    /// Returns all frames of a job, encoded. Reads page by page, because a large job's decoded journal takes more
-    /// memory than the job itself.
+    /// Returns all frames of a job, encoded. Reads page by page, because decoding a large journal all at once takes
+    /// more memory than running the job does.
     async fn encoded_journal(&self, job_id: JobId) -> Result<Vec<Vec<u8>>, UserError> {
         const PAGE_FRAMES: usize = 64;
         let mut encoded = Vec::new();
@@ -316,7 +316,7 @@ fn write_script(dir: &Path, name: &str, rules: &str) -> Result<String, UserError
     Ok(format!("scripted/{}", path.display()))
 }
 
-/// Returns a job with one agent whose model never responds, and other tasks that wait for its slot.
+/// Returns a job whose only worker agent waits for a model that never responds, so that all other tasks stay queued.
 fn parked_job(dir: &Path) -> Result<JobSpec, UserError> {
     let model = write_script(dir, "hangs", "[[rules]]\nfault = \"hang\"\n")?;
     let spec = serde_json::json!({

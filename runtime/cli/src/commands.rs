@@ -1217,9 +1217,9 @@ impl GlobalOptions {
             .with(invocation::SERVER, self.explicit_server().map(Path::new))
     }
 
-    /// Returns the invocation for suggested commands that continue a job. If this command was given no
-    /// configuration file, the invocation uses the job's original one, which may be the only one that defines
-    /// the job's models.
+    /// Returns the invocation for suggested commands that continue a job. If this command was given no configuration
+    /// file, the invocation names the file that the job started with, because no other file may define the job's
+    /// models.
     pub(crate) fn invocation_for_job(&self, job_id: JobId, data_dir: &Path) -> CliInvocation {
         let call = self.invocation();
         let known = generated_files::job_config_path(job_id, data_dir).filter(|_| self.config.is_none());

@@ -1,5 +1,5 @@
-//! Connects a command to jobs and knowledge: through the daemon given by `--server`, through the daemon that
-//! holds the data directory, or else in this process.
+//! Connects a command to jobs and knowledge: through the daemon given by `--server`, through the data directory's
+//! daemon, or, if there is neither, in this process.
 //!
 //! Commands get the same interface in each case, so they need only one code path. A daemon is found by the socket in
 //! its data directory. An address file is not used, because a killed daemon would leave an address that another process
@@ -133,8 +133,8 @@ pub(crate) async fn require_daemon(
     })
 }
 
-/// Returns read access to jobs: through the daemon if there is one, or else directly from the data directory, even if
-/// another process holds it.
+/// Returns read access to jobs, through the daemon if there is one. Otherwise reads the data directory directly, which
+/// works even while another process has locked it.
 pub(crate) async fn job_reads(setting: &CommandContext) -> Result<Arc<dyn JobReads>, CommandFailure> {
     if let Some(services) = daemon_services(setting, None).await? {
         return Ok(services.jobs);
@@ -145,7 +145,8 @@ pub(crate) async fn job_reads(setting: &CommandContext) -> Result<Arc<dyn JobRea
     Ok(stored_job_reads(store, boot::clock(), is_held))
 }
 
-/// Connects to the daemon, or else starts a node in this process, which holds the data directory until it is closed.
+/// Connects to the daemon. If there is none, starts a node in this process, which locks the data directory until it is
+/// closed.
 pub(crate) async fn job_backend(setting: &CommandContext) -> Result<JobBackend, CommandFailure> {
     match JobBackend::with_daemon(setting).await? {
         Some(place) => Ok(place),
@@ -162,8 +163,8 @@ pub(crate) struct JobBackend {
     host: JobHost,
 }
 
-/// If a job file names a bundle that does not exist locally, fetches it from the daemon. This is the case for
-/// the role of an SDK worker, for example.
+/// Fetches the bundle that `job` names from the daemon, if it does not exist locally. For example, the role of an SDK
+/// worker exists only on the daemon.
 pub(crate) fn fetch_missing_bundle(
     setting: &CommandContext,
     job: Option<&Path>,

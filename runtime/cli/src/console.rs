@@ -131,8 +131,8 @@ impl Console {
     }
 }
 
-/// Standard output, with an error for writes to a read-only descriptor. The standard library treats such a descriptor
-/// as closed and silently discards the writes.
+/// Standard output, wrapped so that writing to a read-only descriptor fails. The standard library would treat such a
+/// descriptor as closed and silently discard the writes.
 enum CheckedStdout {
     Open(io::Stdout),
     ReadOnly,
@@ -200,8 +200,8 @@ const ADVICE_PREFIXES: [&str; 14] = [
     "use ",
 ];
 
-/// Splits a message into its problem and a single remedy. Advice at the end of the message replaces the error
-/// code's `remedy`, because it is more specific.
+/// Splits a message into a problem and one remedy. If the message ends with advice, that advice is the remedy, because
+/// it is more specific than `remedy` (the error code's general one).
 fn split_remedy<'a>(code: &Code, message: &'a str, remedy: &str) -> (&'a str, String) {
     let clauses = message
         .match_indices([':', ';'])

@@ -35,8 +35,8 @@ impl FromStr for Assignment {
 }
 
 impl Assignment {
-    /// Sets an argument, which must already exist. Otherwise a mistyped name would cause the call to be
-    /// approved with its original value.
+    /// Sets an existing argument. An unknown name is an error, because a typo would otherwise cause the call to be
+    /// approved with the original value.
     pub(crate) fn apply(&self, arguments: &mut Value) -> Result<(), UserError> {
         let Self { name, value } = self;
         let new = match (arguments.get(name), serde_json::from_str(value)) {

@@ -29,15 +29,15 @@ use crate::console::CommandFailure;
 use crate::local_node::LocalNode;
 use crate::os_signals::OsSignals;
 
-/// The exit code of a command that was stopped by a signal.
+/// The exit code of a command that was stopped by an OS signal.
 pub(crate) const STOPPED_EXIT: u8 = 130;
 
-/// The notice that a trial runs as a draft.
+/// The notice that the job runs as a draft.
 pub(crate) const DRAFT_NOTICE: &str =
     "running as a draft: calls of tools that write are recorded, not executed";
 
-/// Whether a bundle's jobs on a temporary node must run as drafts, which is the case if it has a write tool.
-/// The effect ledger is deleted afterwards, so a real write could never be resolved or undone.
+/// Whether a bundle's jobs must run as drafts on a temporary node. True if the bundle has a write tool, because the
+/// node's effect ledger is deleted afterwards, so a real write could never be resolved or undone.
 pub(crate) fn needs_draft(bundle: &Bundle) -> bool {
     bundle.tools.values().any(|tool| tool.effect.writes())
 }
@@ -95,8 +95,8 @@ impl EmbeddedNode {
         !self.stopping.is_empty() || self.signals.next().now_or_never().is_some()
     }
 
-    /// Runs a job until it ends or pauses. A first signal stops the node gracefully, which pauses the job. A second one
-    /// returns `None` at once.
+    /// Runs a job until it ends or pauses. A first OS signal stops the node gracefully, which pauses the job. After a
+    /// second one, this returns `None` at once.
     pub(crate) async fn run(&mut self, spec: JobSpec) -> Result<Option<(JobId, JobEnd)>, CommandFailure> {
         let run = self.node.submit(spec).await?;
         self.follow(run).await

@@ -113,8 +113,8 @@ pub struct LoadedEval {
     pub kept: Option<Arc<BundleWithFiles>>,
 }
 
-/// Loads the evals in the bundle directory `home`, or only the one named `only`. They run against `bundle`,
-/// which is usually the same directory. All of them are validated before any runs.
+/// Loads the evals in the bundle directory `home`, or only the one named `only`. They will run against `bundle`, which
+/// is usually the same directory. Fails if any of them is invalid, so that errors appear before an eval runs.
 pub fn load_evals(home: &Path, bundle: &Path, only: Option<&str>) -> Result<Vec<LoadedEval>, UserError> {
     // Open the bundle first, so that its errors are not reported as errors of a job.
     bundles::open(bundle)?;

@@ -24,7 +24,7 @@ pub const POLICY: &str = "--policy";
 
 pub const SERVER: &str = "--server";
 
-/// Commands that use no data directory, and so need none of these options.
+/// Commands that use no data directory, and so are suggested without any global options.
 const COMMANDS_WITHOUT_OPTIONS: [&str; 4] = ["demo", "help", "explain", "schema"];
 
 /// Other commands that use no daemon: they work on local files or start their own node.
@@ -44,7 +44,7 @@ const COMMANDS_WITHOUT_SERVER: [&str; 13] = [
     "serve",
 ];
 
-/// Errors that are fixed on another machine, where this invocation's options do not apply.
+/// Errors whose remedy is run on another machine, where this invocation's options do not apply.
 static REMOTE_REMEDY_CODES: [&Code; 3] = [&codes::CALLER_UNKNOWN, &codes::FLEET_AWAY, &codes::JOIN_REFUSED];
 
 /// The placeholder for a job's id in a remedy.
@@ -130,8 +130,8 @@ impl CliInvocation {
         format!("{} {words}{options}{server}", self.program)
     }
 
-    /// Returns an error's message and remedy, with their commands adapted to this invocation and to the job id in the
-    /// message.
+    /// Returns an error's message and remedy. Commands in them are adapted to this invocation, and the placeholder
+    /// `JOB` is replaced with the job id that the message mentions, if any.
     pub fn message_and_remedy(&self, problem: &UserError) -> [String; 2] {
         if REMOTE_REMEDY_CODES.contains(&problem.code) {
             return [problem.message.clone(), problem.code.remedy.to_owned()];

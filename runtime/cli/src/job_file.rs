@@ -100,7 +100,7 @@ impl RowFlags {
 }
 
 impl JobFlags {
-    /// Returns the goal for a job without a file. A job over rows needs none, and defaults to an empty one.
+    /// Returns the goal for a job that has no job file. For a job over table rows, the goal defaults to an empty string.
     fn goal(&self) -> Option<&str> {
         self.goal
             .as_deref()
@@ -108,8 +108,8 @@ impl JobFlags {
     }
 }
 
-/// The step limits for an agent file that runs in a workspace: the budget at which the job pauses, and the
-/// limit at which a task fails.
+/// The step limits for an agent file that runs in a workspace, as (job budget, limit per task). Reaching the first
+/// pauses the job, and reaching the second fails the task.
 const WORKSPACE_STEPS: (u64, u32) = (200, 1000);
 
 /// The step budget of a team without a job file. The job pauses when it is used up.
@@ -250,8 +250,8 @@ fn daemon_role_job(name: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
     finalize_spec(spec, (Path::new(""), "the command line"), flags)
 }
 
-/// Returns the name of a bundle that only a daemon can have: `path` itself if it is a name and no such file exists, or
-/// the bundle that a job file names if nothing of that name is next to the file.
+/// Returns the name of the job's bundle if it does not exist locally, so that only a daemon can have it. `path` is
+/// either that name itself, or a job file that names a bundle which is not next to the file.
 pub(crate) fn missing_bundle_name(path: &Path) -> Option<String> {
     if !path.exists() {
         return path.to_str().filter(|name| is_name(name)).map(str::to_owned);

@@ -10,8 +10,8 @@ use anthill_daemon::telemetry::{LogFilterHandle, log_filter};
 use indicatif::MultiProgress;
 use tracing_subscriber::fmt::format::FmtSpan;
 
-/// The default log filter of commands other than the daemon. They report their own errors in one line, so only warnings
-/// that appear nowhere else are logged.
+/// The default log filter for all commands but `serve`. It logs only warnings that appear nowhere else, because these
+/// commands print their own errors.
 const DEFAULT_LOG_FILTER: &str = "off,anthill_notice=warn";
 
 /// Initializes logging. `bars` holds the terminal's progress bars.

@@ -7,7 +7,8 @@
 //! - No job reads results as documents. A directory created for results is excluded entirely. If results were written
 //!   next to a user's documents, only the written files are excluded, and only while they are unmodified.
 //! - A resumed job writes to the directory in which it started.
-//! - Only a result of the same question over the same inputs is replaced, never another job's result or a user's file.
+//! - A file is overwritten only if it is a result for the same goal and inputs, never if it is any other result or a user's
+//!   file.
 //!
 //! Results are not recognized by file name alone, because a document may also be called `brief.md`. A result
 //! that is missing from the record is recognized by the `result.json` next to it.
@@ -132,8 +133,8 @@ impl Outputs {
         self.read()?.check(target)
     }
 
-    /// Records the target's directory, which must exist, before a job writes to it. Returns the final target: if
-    /// another job has taken a default directory since it was chosen, the next free one is used.
+    /// Records the target's directory, which must exist, before a job writes to it. Returns the final target, which is
+    /// the next free directory if `target` was a default and another job has taken it in the meantime.
     pub async fn remember(
         &self,
         mut target: OutputTarget,
@@ -156,7 +157,7 @@ impl Outputs {
         self.announce_digests(target, &export::file_digests(files)).await
     }
 
-    /// Like [`Self::record_files`], but takes the files' hashes.
+    /// Like [`Self::announce`], but takes the files' hashes instead of their contents.
     pub(crate) async fn announce_digests(
         &self,
         target: &OutputTarget,
@@ -259,7 +260,7 @@ impl OutputRecord {
         names.try_for_each(|name| self.check_file(target, name))
     }
 
-    /// Moves a target to a free directory if another job has since taken its default one.
+    /// If the target is a default directory that another job has since taken, changes it to the next free one.
     fn relocate_if_taken(&self, target: &mut OutputTarget) -> Result<(), UserError> {
         let chosen = target.chosen_for.clone();
         if let Some(name) = chosen.filter(|_| self.is_taken(&target.folder, target)) {
@@ -368,7 +369,7 @@ impl OutputRecord {
             .unwrap_or_else(|| results::default_folder(name, 1))
     }
 
-    /// Fails if the file exists and is neither empty nor a result of the same question.
+    /// Fails if the file exists and is neither empty nor a result for the same goal and inputs.
     fn check_file(&self, target: &OutputTarget, name: &str) -> Result<(), UserError> {
         let path = target.folder.join(name);
         let refused = |why: &str| {
@@ -394,10 +395,9 @@ impl OutputRecord {
     }
 }
 
-/// Hashes a job's goal and inputs, which together identify its question. `seen` transforms each path before
-/// it is hashed; making paths relative to the data directory keeps the hash stable if both move together. For
-/// any bundle but the built-in one, the bundle's name and the job's parameters are included too, because they
-/// alone may determine what the job does.
+/// Hashes a job's goal and inputs. Unless the bundle is the built-in one, also hashes the bundle's name and the job's
+/// parameters, because they alone may determine what the job does. `seen` transforms each path before it is hashed. A
+/// path that is relative to the data directory keeps the hash stable if the inputs and that directory move together.
 fn question_hash(spec: &JobSpec, bundle: &Bundle, seen: impl Fn(PathBuf) -> PathBuf) -> Digest {
     let mut parts = vec![spec.goal.clone().into_bytes()];
     for input in &spec.inputs {
@@ -423,7 +423,7 @@ fn question_hash(spec: &JobSpec, bundle: &Bundle, seen: impl Fn(PathBuf) -> Path
 }
 
 impl OutputTarget {
-    /// Whether the directory has an unmodified brief with the same goal, all of whose cited files are among the inputs.
+    /// Whether the directory has an unmodified brief that has this job's goal and cites only this job's inputs.
     fn has_matching_brief(&self) -> bool {
         let brief = results::unchanged_brief(&self.folder).filter(|brief| brief.question == self.goal);
         let is_input = |path: &str| {

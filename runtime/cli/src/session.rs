@@ -1,8 +1,8 @@
 //! Runs one job from its first frame to its summary, on an in-process node or on a daemon.
 //!
-//! The session feeds the view, writes the result and turns signals into a graceful stop. With an in-process node, the
-//! first signal pauses the job durably and prints how to resume it, and the second kills the process. Both are safe,
-//! because everything that was acknowledged is on disk. A daemon's job keeps running without its watcher.
+//! The session feeds the view, writes the result and turns OS signals into a graceful stop. With an in-process node,
+//! the first signal pauses the job durably and prints how to resume it, and the second kills the process. Both are
+//! safe, because everything that was acknowledged is on disk. A daemon's job keeps running without its watcher.
 
 mod approving;
 mod compensating;
@@ -62,7 +62,7 @@ pub struct JobSession<'a> {
     hint: Option<&'static str>,
     /// Whether a failed item or tool call makes the command fail.
     pub(crate) is_strict: bool,
-    /// Whether a table's expected values become verdicts.
+    /// Whether to submit a verdict on each table row, based on its expected value (`--teach`).
     pub(crate) teaches: bool,
     /// The error of `--teach`, which is reported after the result has been written.
     teaching_problem: Option<UserError>,
@@ -92,7 +92,7 @@ impl Continuation {
     }
 }
 
-/// A run that has started, and the destination of its result.
+/// A job that this session has started or resumed, and the destination of its result.
 struct SessionRun {
     job_id: JobId,
     /// The first frame to show.
@@ -102,9 +102,9 @@ struct SessionRun {
 }
 
 impl<'a> JobSession<'a> {
-    /// Connects to the daemon, or else starts an in-process node, which serves metrics if so configured. For an
-    /// in-process node only, `configure` returns the configuration and may reject the job before the data directory is
-    /// touched.
+    /// Connects to the daemon. If there is none, starts an in-process node, which serves metrics if so configured.
+    /// `configure` is called only in that case: it returns the node's configuration, and can reject the job before the
+    /// data directory is touched.
     pub(crate) async fn open(
         setting: &CommandContext,
         audience: Audience,
@@ -151,7 +151,7 @@ impl<'a> JobSession<'a> {
         self.hint = Some(text);
     }
 
-    /// If a daemon runs the job, prints a notice that the daemon serves the requested metrics.
+    /// If a daemon runs the job, tells the user that its metrics are served by the daemon instead of this process.
     pub fn print_metrics_notice(&self) {
         if self.backend.node().is_none() {
             self.view
@@ -455,7 +455,7 @@ impl<'a> JobSession<'a> {
         }
     }
 
-    /// Follows a job until it stops, and returns its row. Returns `None` if a signal ended the watch while the job
+    /// Follows a job until it stops, and returns its row. Returns `None` if an OS signal ended the watch while the job
     /// keeps running.
     async fn follow_until_stopped(
         &mut self,
@@ -521,7 +521,7 @@ impl<'a> JobSession<'a> {
         }
     }
 
-    /// Shows progress until the run ends. Returns `None` if a signal ended the watch while the job keeps running.
+    /// Shows progress until the run ends. Returns `None` if an OS signal ended the watch while the job keeps running.
     async fn watch(&mut self, job_id: JobId, from_seq: u64) -> Result<Option<JobEnd>, CommandFailure> {
         let updates = self.backend.jobs.watch(job_id, from_seq).await?;
         let resume = self.call.command(&format!("job resume {job_id}"));
@@ -615,7 +615,7 @@ impl<'a> JobSession<'a> {
             .collect()
     }
 
-    /// Returns the input files that the job's listing skipped.
+    /// Returns the input files that were skipped when the job listed its documents.
     async fn skipped_files(&self, job_id: JobId) -> Result<Vec<SkippedFile>, CommandFailure> {
         let Some(digest) = self.view.progress().listing() else {
             return Ok(Vec::new());

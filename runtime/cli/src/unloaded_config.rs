@@ -39,8 +39,8 @@ static PREVENTABLE_ERRORS: [(&str, &[&Code]); 2] = [
     ),
 ];
 
-/// Adds the hint to an error if `anthill.toml` has a table that could have prevented it. For commands that
-/// were given no configuration.
+/// Adds the hint to an error if `anthill.toml` has a TOML table whose settings could have prevented the error. Call
+/// this only for commands that were given no configuration.
 pub(crate) fn add_hint(mut problem: UserError) -> UserError {
     let path = Path::new(FILE);
     let table = PREVENTABLE_ERRORS

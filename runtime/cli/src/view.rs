@@ -93,7 +93,7 @@ impl ProgressView {
         }
     }
 
-    /// Applies a frame from before this run, without printing it.
+    /// Applies a frame that was written before the watch began, without printing it.
     pub fn replay_frame(&mut self, frame: &Frame) {
         if frame.seq > self.progress.last_seq() {
             let notes = self.progress.apply(frame);

@@ -51,10 +51,10 @@ enum WriteTarget {
     Stderr,
     /// A regular file with its metadata, or a path that does not exist yet.
     File(PathBuf, Option<Metadata>),
-    /// A regular file that is named by a process's open descriptor.
+    /// A regular file that is reached through a file descriptor path, such as `/proc/self/fd/3`.
     Descriptor(PathBuf),
     Device(PathBuf),
-    /// A named pipe, or a pipe that is named by a descriptor.
+    /// A named pipe, or a pipe that is reached through a file descriptor path.
     Pipe(PathBuf),
     Socket(PathBuf),
 }
@@ -62,7 +62,7 @@ enum WriteTarget {
 /// The destination of a completed write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteDestination {
-    /// Standard output, to which nothing else may then be written.
+    /// Standard output. The command must print nothing else to it afterwards.
     ToOutput,
     /// Any other target.
     ToFile,
@@ -137,7 +137,7 @@ fn resolve_target(target: &Path) -> io::Result<WriteTarget> {
     Err(Errno::LOOP.into())
 }
 
-/// Returns the standard stream that a path names literally, if any.
+/// Returns the standard stream if the path is one of its well-known names, such as `/dev/stdout`.
 fn standard_stream(path: &Path) -> Option<WriteTarget> {
     match path.to_str()? {
         "/dev/stdout" | "/dev/fd/1" | "/proc/self/fd/1" => Some(WriteTarget::Stdout),
@@ -146,8 +146,8 @@ fn standard_stream(path: &Path) -> Option<WriteTarget> {
     }
 }
 
-/// Whether the path is a process's file descriptor. Linux shows these as magic links, which cannot be resolved by their
-/// text.
+/// Whether the path is a file descriptor under `/proc`. These are magic links, which cannot be followed by reading the
+/// link's target as a path.
 fn is_descriptor(path: &Path) -> bool {
     let folder = parent_dir(path).canonicalize().unwrap_or_default();
     folder.starts_with("/proc") && folder.file_name().is_some_and(|name| name == "fd")
@@ -234,7 +234,7 @@ fn copy_permissions(draft: &File, old: &Metadata) -> io::Result<()> {
     draft.set_permissions(Permissions::from_mode(mode))
 }
 
-/// Limits a mode's group permissions to the permissions of others.
+/// Removes from a file mode every group permission that other users do not also have.
 const fn restrict_group(mode: u32) -> u32 {
     (mode & 0o707) | (mode & 0o070 & ((mode & 0o007) << 3))
 }
@@ -293,7 +293,7 @@ async fn write_socket(path: &Path, bytes: &[u8]) -> io::Result<()> {
     stream.shutdown().await
 }
 
-/// Awaits a write that may never finish, and fails if a signal arrives first.
+/// Awaits a write that may never finish, and fails if an OS signal arrives first.
 async fn interruptible(
     target: &Path,
     writing: impl Future<Output = io::Result<()>>,

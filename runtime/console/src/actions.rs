@@ -188,7 +188,7 @@ fn budget_request(form: &FormFields) -> Value {
     json!({ "budget": { form.get("dimension"): limit } })
 }
 
-/// Posts a change, and returns its notice with any warning or approval status.
+/// Posts a change. Returns `notice`, extended with any warning or approval status from the response.
 async fn post_change(api: &Api, path: &str, body: &Value, notice: &str) -> Result<String, UserError> {
     let response = api.post(path, body).await?;
     if body.get("arguments").is_some()
@@ -204,8 +204,8 @@ async fn post_change(api: &Api, path: &str, body: &Value, notice: &str) -> Resul
     Ok(format!("{notice}{more}"))
 }
 
-/// Waits up to 5 s for the policy to check an approved, edited call, which happens when the job resumes.
-/// Returns a notice if the call was denied or is still undecided.
+/// After a call was edited and approved, waits up to 5 s for the policy to check the new arguments, which happens when
+/// the job resumes. Returns a notice if the call was denied or is still undecided.
 async fn policy_notice(api: &Api, approved: &Value) -> Option<String> {
     for _ in 0..50 {
         let path = format!("effects/{}", approved["call_id"].as_str()?);

@@ -67,7 +67,7 @@ pub(crate) fn stream(site: &SiteContext, visit: &Visit) -> Result<Response, User
         .into_response())
 }
 
-/// Returns the page's content, or the reason why it is out of date, as JSON.
+/// Renders the page, and returns either its content or the error that prevented rendering, as JSON.
 async fn render_update(site: &SiteContext, page: &str) -> Value {
     let rendering = async { pages::render(&Visit::open(site, page).await?).await };
     match rendering.await {

@@ -76,8 +76,8 @@ fn render_elements(source: &str) -> Option<String> {
     is_markup(&source[shown..]).then_some(out)
 }
 
-/// Returns the HTML element for a tag, or `None` if it is unsupported. That includes emphasis within a word,
-/// which is more likely arithmetic, as in `2*3*4`.
+/// Returns the HTML element for a tag, or `None` if the tag is unsupported. Emphasis within a word is unsupported,
+/// because it is more likely arithmetic, as in `2*3*4`.
 const fn element_name(tag: &Tag<'_>, is_in_word: bool) -> Option<&'static str> {
     Some(match tag {
         Tag::Paragraph => "p",

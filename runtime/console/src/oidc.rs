@@ -158,7 +158,7 @@ async fn request_tokens(
     tokens.map_err(sign_in_error)
 }
 
-/// Returns a grant for the ID token or else the access token, whichever the API accepts.
+/// Returns a grant for the first token that the API accepts. The ID token is tried before the access token.
 async fn accepted_grant(
     site: &SiteContext,
     provider: &SignInProvider,

@@ -39,8 +39,8 @@ const TIMEOUT: Duration = Duration::from_mins(1);
 /// The timeout of an upload or a bulk action.
 const LONG_TIMEOUT: Duration = Duration::from_mins(10);
 
-/// Returns the requested page, `Some(None)` to redirect to the home page, or `None` if the request is not for the
-/// console. A proxy may have stripped the base path.
+/// Returns `Some(Some(page))` for a console page, `Some(None)` if the request should be redirected to the home page,
+/// and `None` if it is not for the console. The base path is optional, because a proxy may have stripped it.
 #[expect(clippy::option_option, reason = "one private use")]
 fn requested_page<'a>(settings: &ConsoleSettings, request: &'a Request) -> Option<Option<&'a str>> {
     let whole = request.uri().path_and_query()?.as_str();

@@ -1,8 +1,8 @@
 //! Sessions and one-time links. They are in the control store, so they work on every node of a cluster.
 //!
-//! A row holds the person's credential, which the API checks on every request. The credential is encrypted
-//! with a key derived from the token, and the row is named by a different hash of the token, so the store
-//! alone reveals neither.
+//! A row holds the person's credential, which the API checks on every request. The credential is encrypted with a key
+//! derived from the token, and the row is named by a different hash of the token. The store alone therefore reveals
+//! neither the token nor the credential.
 
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
@@ -70,7 +70,7 @@ impl Grant {
     }
 }
 
-/// A decrypted grant, with its token and the name and version of its row.
+/// A decrypted grant and its token. `name` and `version` identify the row in the control store that holds it.
 pub(crate) struct StoredGrant {
     pub(crate) grant: Grant,
     token: String,

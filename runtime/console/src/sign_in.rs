@@ -117,7 +117,7 @@ pub(crate) async fn sign_out(site: &SiteContext) -> Result<Response, UserError> 
         .into_response())
 }
 
-/// Creates a link for the caller of an API request.
+/// Creates a one-time link that signs a browser in with the credential of this API request.
 pub(crate) async fn create_link(site: &SiteContext) -> Result<Response, UserError> {
     let grant = match site.api.credential.clone() {
         Some(Credential::Key(key) | Credential::SignIn { token: key, .. }) => Grant::Key(key),

@@ -59,7 +59,7 @@ pub struct SignInProvider {
     pub parameters: BTreeMap<String, String>,
 }
 
-/// Returns the path of a URL without a query, or an empty string if it has no path.
+/// Returns the path part of `url`, or an empty string if it has none. `url` must not have a query.
 pub fn base_path(url: &str) -> &str {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     rest.find('/').map_or("", |slash| &rest[slash..])
@@ -122,7 +122,7 @@ impl SiteContext {
             .unwrap_or_default()
     }
 
-    /// Returns the daemon's URL as this client reaches it.
+    /// Returns the daemon's public URL. Unless the operator configured one, the host comes from the request's `Host` header.
     pub(crate) fn public_url(&self) -> String {
         match (self.settings.url.split_once("://"), self.header(&HOST)) {
             (Some((scheme, _)), host) if !self.settings.is_public && !host.is_empty() => {

@@ -132,7 +132,7 @@ pub(crate) fn job_link(job_id: JobId) -> Markup {
     html! { a href={ "jobs/" (job_id) } { "job " (short_id(job_id)) } }
 }
 
-/// Whether the home page has a card for this kind of reason.
+/// Whether the home page shows a card for a job that is blocked for this kind of reason.
 pub(crate) const fn has_inbox_card(kind: ReasonKind) -> bool {
     matches!(
         kind,

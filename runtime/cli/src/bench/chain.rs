@@ -1,9 +1,9 @@
 //! `bench chain`: jobs with one agent that takes many sequential steps, each durable before the next.
 //!
-//! A step is a scripted model response, or the tool call that it requests. The benchmark measures the wait
-//! between steps, since a step can start only once the previous one is on disk. The baseline (the floor) does
-//! the same with a plain file: the same number of writers share their syncs, and each appends its next frame
-//! and blobs once its previous frame is synced.
+//! A step is a scripted model response, or the tool call that it requests. The benchmark measures the wait between
+//! steps, since a step can start only once the previous one is on disk. The baseline (the floor) appends to a plain
+//! file from as many writers as there are jobs. The writers share syncs, and each appends its next frame and blobs once
+//! its previous frame is synced.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -42,8 +42,8 @@ pub struct ChainCost {
     pub cpu_us_per_step: SampleSpread,
     /// Bytes of frames and uncompressed blobs per step.
     pub bytes_per_step: f64,
-    /// Steps per second if the disk were the only cost, with as many writers appending the same frames to one plain
-    /// file.
+    /// The baseline: steps per second if the disk were the only cost. Measured by appending the same frames to one
+    /// plain file, with one writer per job.
     pub floor_steps_per_second: SampleSpread,
     /// The ratio of the runtime's rate to the floor's, per repetition.
     pub ratio_to_floor: SampleSpread,

@@ -36,7 +36,7 @@ pub(super) const BUNDLE_TOOL: &str = "lookup";
 /// The URL path for traces.
 const TRACES_PATH: &str = "/v1/traces";
 
-/// One agent's requests from first to last, keyed by their number of tool results.
+/// One agent's recorded requests, keyed by the number of tool results that each contains (and so in order).
 type RecordedRequests = Arc<Mutex<BTreeMap<usize, Bytes>>>;
 
 /// A running chat server, which stops when dropped.
@@ -60,8 +60,8 @@ impl Drop for DedicatedRuntime {
 }
 
 impl ChatServer {
-    /// Like [`start`](Self::start), but on a dedicated thread, so that the server favours neither an in-process node
-    /// nor one in another process.
+    /// Like [`start`](Self::start), but on a dedicated thread, so that the server responds equally fast to an
+    /// in-process node and to a node in another process.
     pub(super) async fn start_on_thread(tool_calls: usize) -> Result<Self, UserError> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)

@@ -48,7 +48,7 @@ const MIB: f64 = 1024.0 * 1024.0;
 /// Options of the benchmarks that start a daemon.
 #[derive(Debug, Clone)]
 pub struct DaemonOptions {
-    /// Jobs per repetition, and the options of all benches.
+    /// The options that all benchmarks share. Their `n` is the number of jobs per repetition.
     pub common: BenchOptions,
     /// The program to run as a daemon.
     pub program: PathBuf,

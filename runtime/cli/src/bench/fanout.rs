@@ -39,11 +39,10 @@ pub struct FanoutCost {
     pub floor_tasks_per_second: SampleSpread,
     /// The ratio of the runtime's rate to the floor's, per repetition.
     pub ratio_to_floor: SampleSpread,
-    /// The rate of a plain file that is synced once per round of workers: the same bytes in `n / parallel`
-    /// batches.
+    /// A second baseline: the same bytes, written to a plain file that is synced once for every `parallel` tasks.
     pub round_floor_tasks_per_second: SampleSpread,
-    /// The ratio of the runtime's rate to `round_floor_tasks_per_second`, per repetition. Above 1 if several
-    /// rounds share a sync.
+    /// The ratio of the runtime's rate to `round_floor_tasks_per_second`, per repetition. Above 1 if the runtime
+    /// commits more than `parallel` tasks per sync.
     pub ratio_to_round_floor: SampleSpread,
 }
 

@@ -31,8 +31,8 @@ const TARGET_IN_MEMORY_MS: f64 = 20.0;
 /// The p99 target with message loss.
 const TARGET_WITH_LOSS_MS: f64 = 2000.0;
 
-/// The delay before each measurement, which lets background work from the previous measurement and from the
-/// run's start finish.
+/// The delay between starting a run and measuring its outcome. It lets the fleet finish the background work caused by
+/// that start and by the previous measurement.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// The period over which idle traffic is measured: eight gossip rounds.
@@ -45,14 +45,14 @@ pub struct GossipLatency {
     pub nodes: usize,
     /// The kind of knowledge store: `disk` or `memory`.
     pub kept_on: &'static str,
-    /// Number of outcomes, each from a run on a random node. As many again are measured with message loss.
+    /// Number of outcomes, each from a run on a random node. The same number is then measured with message loss.
     pub n: usize,
     /// Time from the end of a run until recalls on all other nodes read its outcome.
     pub visible_ms: SampleSpread,
     pub visible_ms_p99: f64,
     /// The upper limit that `visible_ms_p99` should meet.
     pub visible_ms_p99_max: f64,
-    /// The part of `visible_ms` until the outcome is durable on its own node. It is sent to peers only after that.
+    /// The part of `visible_ms` spent making the outcome durable on its own node, which precedes sending it to peers.
     pub durable_ms: SampleSpread,
     /// Like `visible_ms`, but with 10 % of messages lost.
     pub lossy_visible_ms: SampleSpread,

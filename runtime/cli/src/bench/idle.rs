@@ -25,8 +25,7 @@ pub struct IdleRow {
     pub agents: usize,
     /// The process's memory growth divided by the number of agents. Includes fixed costs, mainly the store's caches.
     pub bytes_per_agent: f64,
-    /// The marginal cost: the memory growth per added agent, from a run with a tenth of the agents to one
-    /// with all of them.
+    /// The marginal memory cost of one agent. Computed from two runs, with `agents / 10` and with `agents` agents.
     pub bytes_per_further_agent: f64,
     /// The target for the memory per agent.
     pub bytes_per_agent_max: f64,

@@ -50,8 +50,8 @@ impl CpuTimes {
         }
     }
 
-    /// Returns the CPU seconds that both processes have used since `before`. A thread that has exited in
-    /// between counts as zero, because threads exit only after a long idle time.
+    /// Returns the CPU seconds that both processes have used since `before`. A thread of the other process that has
+    /// exited in between counts as zero, because threads exit only after a long idle time.
     pub(super) fn since(&self, before: &Self) -> f64 {
         self.own - before.own + self.other_since(before)
     }

@@ -45,7 +45,7 @@ const EXTRA_CONNECTIONS: usize = 64;
 /// Options of `bench serve`.
 #[derive(Debug, Clone)]
 pub struct ServeOptions {
-    /// The number of tasks per job, and the options that all parts share.
+    /// The options that all benchmarks share. Their `n` is the number of tasks per job.
     pub common: BenchOptions,
     /// The path of this executable.
     pub program: PathBuf,

@@ -78,7 +78,7 @@ struct ListedVersion {
     item: Option<String>,
     /// The earlier job that produced this version, if it was reused.
     reused_from: Option<JobId>,
-    /// The plan node that proposed this version, if that was not the owning task.
+    /// The plan node that proposed this version, if a task other than the artifact's owner proposed it.
     proposer: Option<String>,
 }
 
@@ -95,8 +95,8 @@ impl ListedVersion {
         }
     }
 
-    /// Summarizes the reviews. A version that came from a proposal was reviewed as that proposal, so its proposer is
-    /// named instead.
+    /// Summarizes this version's reviews. If another task proposed the version, names that task's plan node instead,
+    /// because the reviews belong to the proposal.
     fn review_summary(&self) -> String {
         match &self.proposer {
             Some(node) if self.node.is_none() => format!("changed by {node}"),
@@ -177,8 +177,8 @@ async fn versions_by_task(
     Ok(by_task)
 }
 
-/// Returns the versions of the artifact that `artifact` identifies, and the job that produced them. Only that job is
-/// guaranteed to reference all their blobs.
+/// Returns the versions of the artifact that `artifact` identifies, and the job that produced them (an earlier job, if
+/// the work was reused). Only that job is guaranteed to reference the blobs of all versions.
 async fn find_versions(
     jobs: &dyn JobReads,
     job: &str,

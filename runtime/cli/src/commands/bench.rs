@@ -125,7 +125,7 @@ fn run_bench<T>(work: impl Future<Output = Result<T, UserError>>) -> Result<T, C
     blocking::block_on_all_cores(async { work.await.map_err(CommandFailure::from) })
 }
 
-/// Drops the benchmark when an OS signal arrives, which kills its daemons and removes their data.
+/// Runs a benchmark until it ends or an OS signal arrives. Dropping it then kills its daemons and removes their data.
 async fn until_signal<T>(work: impl Future<Output = Result<T, UserError>>) -> Result<T, UserError> {
     let mut signals = OsSignals::listen()?;
     tokio::select! {

@@ -205,7 +205,7 @@ fn show(bundle: &Bundle, console: &mut Console) -> Result<u8, CommandFailure> {
     Ok(0)
 }
 
-/// Lists a bundle's roles, except those generated for calls of its tools.
+/// Lists a bundle's roles, except the generated roles that only wrap a tool call.
 fn roles_table(bundle: &Bundle) -> Table {
     let mut table = tables::table(["ROLE", "RUN BY", "INPUT", "OUTPUT", "CHECKS", "DESCRIPTION"]);
     for (name, role) in bundle.roles.iter().filter(|(_, role)| !role.is_tool_wrapper()) {

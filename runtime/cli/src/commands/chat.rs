@@ -37,7 +37,7 @@ mod screen;
 /// A line of this length or more may have been truncated by the terminal.
 const LINE_BYTES_MAX: usize = if cfg!(target_os = "linux") { 4000 } else { 1000 };
 
-/// The maximum time for which the report of a pause is delayed, so that the reply's text can be shown first.
+/// How long to wait for the text of a paused turn's reply, so that the text is shown before the pause is reported.
 const TEXT_TIMEOUT: Duration = Duration::from_secs(2);
 
 const APPROVAL_HINT: &str = "type `yes`, or `no` with an optional reason";
@@ -275,7 +275,7 @@ impl ChatSession<'_> {
         }
     }
 
-    /// Returns the settings of a new conversation. An existing one keeps its own.
+    /// Returns the settings with which to create the conversation, or `None` if it already exists.
     async fn new_conversation_settings(
         &self,
         setting: &CommandContext,
@@ -402,7 +402,7 @@ impl ChatSession<'_> {
         Ok(())
     }
 
-    /// Prompts for the approval that the turn is waiting for, or reports why else it is paused.
+    /// Prompts for the approval that a paused turn is waiting for. If it is paused for another reason, reports that reason.
     async fn explain_pause(&mut self, lines: &mut Receiver<String>) -> Result<(), CommandFailure> {
         let Some((job_id, detail)) = self.paused.take() else {
             return Ok(());

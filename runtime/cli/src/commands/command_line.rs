@@ -139,9 +139,8 @@ fn has_server_flag(matches: &ArgMatches) -> bool {
     matches.value_source("server") == Some(ValueSource::CommandLine)
 }
 
-/// Rejects `--server` on the command line of commands that would ignore it and run locally. `ANTHILL_SERVER`
-/// is accepted, since it applies to all commands and local ones simply ignore it. `doctor` supports both
-/// modes.
+/// Rejects the `--server` flag for commands that only run locally. `doctor` accepts it, because it can also check a
+/// daemon. `ANTHILL_SERVER` is not rejected, because it is set for all commands; local ones ignore it.
 fn reject_unused_server(matches: &ArgMatches) -> Result<(), clap::Error> {
     let Some((name, below)) = matches.subcommand() else {
         return Ok(());

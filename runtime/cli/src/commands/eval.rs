@@ -153,7 +153,7 @@ fn faults(eval: &LoadedEval) -> impl Iterator<Item = Option<TroubleKind>> {
     std::iter::once(None).chain(eval.eval.trouble.iter().copied().map(Some))
 }
 
-/// The finished runs, which are incomplete if a signal interrupted them.
+/// The eval runs that have finished. Some are missing if an OS signal interrupted the command.
 struct FinishedEvalRuns {
     runs: Vec<EvalRun>,
     is_complete: bool,
@@ -186,7 +186,7 @@ async fn run_all(
     })
 }
 
-/// Runs the same evals on two bundles, each given with its directory. Returns `None` if interrupted by a signal.
+/// Runs the same evals on two bundles, and pairs up the results. Returns `None` if an OS signal interrupts it.
 async fn run_pairs(
     config: &Config,
     ([one, other], seeds): ([(&Path, &[LoadedEval]); 2], u32),
@@ -217,7 +217,7 @@ async fn run_pairs(
     Ok(Some(pairs))
 }
 
-/// Performs one run and shows its progress. Returns `None` if interrupted by a signal.
+/// Runs an eval once and shows its progress. Returns `None` if an OS signal interrupts it.
 async fn run_one(
     matrix: &mut EvalRunner<'_>,
     what: &str,

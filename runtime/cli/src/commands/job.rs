@@ -132,8 +132,8 @@ pub(super) fn job_status_label(job: &JobView) -> &'static str {
     }
 }
 
-/// Returns the label for a task's status. It also depends on the job, because the journal records a task as
-/// running until its next attempt, even if its job has stopped.
+/// Returns the label for a task's status. A running task is labelled by the state of its job, because the journal
+/// records the task as running until its next attempt, even if the job has stopped.
 pub(super) fn task_status_label(job: &JobView, task: &TaskRow) -> String {
     match task.status {
         TaskStatus::Running if is_orphaned(job) => "stopped".to_owned(),
@@ -274,8 +274,8 @@ async fn show(
     Ok(0)
 }
 
-/// Returns the command or remedy that would resume a job, if there is one. For a held job, it comes from the
-/// `why` query.
+/// Returns the command or remedy that would resume a job, if there is one. For a job that a hold has paused, the remedy
+/// comes from `JobReads::why`.
 async fn next_step(
     jobs: &dyn JobReads,
     job: &JobView,
@@ -357,7 +357,7 @@ fn show_summary(
     Ok(())
 }
 
-/// Summarizes the tasks that ran degraded, or returns `None` if there were none.
+/// Summarizes the tasks that ran at a degradation level above 0, or returns `None` if there were none.
 fn degradation_summary(tasks: &[TaskRow]) -> Option<String> {
     let levels = tasks.iter().map(|task| task.level);
     let degraded: Vec<DegradationLevel> = levels.filter(|level| *level > DegradationLevel::Usual).collect();

@@ -119,8 +119,8 @@ pub(super) fn perform(
     }
 }
 
-/// Opens the knowledge base for reading, through the daemon or else directly from the data directory. With `tenant`,
-/// only that tenant's view is visible.
+/// Opens the knowledge base for reading: through the daemon if there is one, and otherwise from the data directory. If
+/// `tenant` is set, only what that tenant may see is readable.
 async fn open_reader(
     setting: &CommandContext,
     tenant: Option<TenantId>,
@@ -159,7 +159,7 @@ async fn with_knowledge_control<T>(
     Ok(answer?)
 }
 
-/// Returns the local owner as a caller, restricted to `tenant` if one is given.
+/// Returns the caller that represents the data directory's owner, restricted to `tenant` if one is given.
 fn owner_caller(tenant: Option<TenantId>) -> Caller {
     Caller {
         tenant,
@@ -231,8 +231,8 @@ async fn list(
     Ok(0)
 }
 
-/// Formats the number of observed runs, plus any prior evidence shipped with anthill as an equivalent number
-/// of runs.
+/// Formats the number of observed runs. `shipped` is the weight, in runs, of any prior evidence that is built into
+/// anthill, and is appended if it is not zero.
 fn format_runs(seen: f64, shipped: Option<u16>) -> String {
     match shipped {
         Some(shipped) if shipped > 0 => format!("{seen:.1} + {shipped} shipped"),
@@ -240,7 +240,7 @@ fn format_runs(seen: f64, shipped: Option<u16>) -> String {
     }
 }
 
-/// Formats a signal's content, prefixed with its polarity or `model`.
+/// Formats a signal's content, prefixed with `model:` if it chooses a model, and with `do:` or `avoid:` otherwise.
 fn signal_content(polarity: Polarity, body: &SignalBody) -> String {
     if let Some(model) = route::chosen_model(body) {
         return format!("model: {model}");
@@ -251,8 +251,8 @@ fn signal_content(polarity: Polarity, body: &SignalBody) -> String {
     }
 }
 
-/// Truncates a signal's content for a table cell. The prefixes meant for models are removed or shortened first, since
-/// they would fill the cell.
+/// Truncates a signal's content for a table cell. First removes or shortens the fixed prefixes that introduce an
+/// example or an objection to a model, because they alone would fill the cell.
 fn shorten_for_cell(said: &str) -> String {
     let said = said
         .replacen(EXAMPLE_PREFIX, "", 1)

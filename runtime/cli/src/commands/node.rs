@@ -275,9 +275,9 @@ async fn cluster_daemon(setting: &CommandContext) -> Result<CallerServices, Comm
     connect::require_daemon(setting, None).await
 }
 
-/// Checks that the node's fleet address can be bound, and stores `listen` if it is given. Otherwise peers
-/// could connect to another program on that address, and the conflict would be reported only once the daemon
-/// starts. `known` holds the node's credentials if it already belongs to a fleet.
+/// Checks that the node's fleet address can be bound, and stores `listen` if it is given. Without this check, peers
+/// could connect to another program on that address, and the conflict would be reported only once the daemon starts.
+/// `known` holds the node's credentials if it already belongs to a fleet.
 async fn configure_listen(
     config: &Config,
     listen: Option<String>,

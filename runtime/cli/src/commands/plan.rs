@@ -111,7 +111,7 @@ async fn compute_forecast(setting: &CommandContext, mut spec: JobSpec) -> Result
     })
 }
 
-/// Prints a choice with its reason and its options.
+/// Prints a choice that is made when a job is submitted, with the reason for it and the options considered.
 fn print_choice(choice: &SubmissionChoice, console: &mut Console) -> Result<(), CommandFailure> {
     let of = choice
         .node

@@ -76,7 +76,7 @@ pub struct ExplainArguments {
     undo: bool,
 }
 
-/// A policy file with its path. Without a path, it has no rules.
+/// A policy file with its path. If no file was given, `path` is `None` and there are no rules.
 #[derive(Default)]
 struct LoadedPolicyFile {
     path: Option<String>,
@@ -179,8 +179,8 @@ impl LoadedPolicies {
         case
     }
 
-    /// Returns `file` as the policy of the loaded bundle, so that names of the bundle's tools are never
-    /// treated as aliases. Returns `None` if there is no bundle.
+    /// Returns `file` adapted to the loaded bundle, so that a rule which names one of the bundle's tools is never read
+    /// as using an alias. Returns `None` if there is no bundle.
     fn as_bundle_policy(&self, file: &PolicyFile) -> Option<PolicyFile> {
         Some(file.for_bundle(self.roles.as_ref()?.bundle()))
     }

@@ -150,7 +150,7 @@ pub(super) async fn resolve_work(
     }
 }
 
-/// Resolves a task by its name, or else by a unique ID prefix.
+/// Finds a task by its name. If no task has that name, tries `text` as a unique ID prefix.
 pub(super) fn resolve_task<'a>(tasks: &'a [TaskRow], text: &str) -> Result<&'a TaskRow, CommandFailure> {
     let wanted = normalize_id(text, TaskId::PREFIX);
     let is_named = |task: &&TaskRow| match &task.label {

@@ -117,7 +117,7 @@ fn import(config: &Config, file: &Path, console: &mut Console) -> Result<(), Com
     Ok(())
 }
 
-/// If any rate has dropped, returns the old and new rates for a prompt length at which it has.
+/// Finds a prompt length at which some rate is lower in `new` than in `old`, and returns `[old, new]` rates for it.
 fn lowered_rates(old: &Price, new: &Price) -> Option<[Rates; 2]> {
     let lengths = [old.long, new.long]
         .into_iter()

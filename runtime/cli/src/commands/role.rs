@@ -32,11 +32,10 @@ use crate::invocation::CliInvocation;
 use crate::view::effects::Effects;
 use crate::{blocking, bundles, display, notices};
 
-/// The name of the helper role, and of its plan node, that supplies the input file in place of upstream
-/// roles.
+/// The name of a helper role and of its plan node. The role outputs the input file, in place of the upstream roles.
 const INPUT_NODE: &str = "try-given";
 
-/// The name of the helper role, and of its plan node, that joins the outputs for the parts of the input file.
+/// The name of a helper role and of its plan node. The role joins the outputs of the tested role's tasks.
 const JOIN_NODE: &str = "try-joined";
 
 /// Maximum length of a transcript line in text output, in characters.
@@ -80,8 +79,8 @@ pub(super) fn perform(
     blocking::block_on_all_cores(async { Box::pin(run_trial(&config, spec, &role, opened, console)).await })
 }
 
-/// Adds the helper roles that the tested role needs: one that supplies the input file as a list or an upstream output,
-/// and one that joins the results.
+/// Adds the helper roles that the tested role needs. `INPUT_NODE` supplies the input file, either as a list of items or
+/// as an upstream role's output. `JOIN_NODE` joins the results.
 fn with_helper_roles(
     mut bundle: Bundle,
     name: &str,
@@ -314,7 +313,7 @@ fn format_transcript_line(mark: char, line: &str) -> String {
 /// The lines sent to a program (`>`) and received from it (`<`).
 type ProgramTranscript = Arc<Mutex<Vec<(char, String)>>>;
 
-/// Returns bundle ports that always open this bundle, and that record its programs' input and output in `talk`.
+/// Returns bundle ports that yield `opened` for any bundle, and that record the programs' input and output in `talk`.
 fn recording_ports(
     default: BundlePorts,
     opened: (Bundle, ProgramFiles),

@@ -180,7 +180,7 @@ struct RowVerdict {
 /// The answers in a corrected file.
 struct Corrections {
     layout: RowLayout,
-    /// The input columns that identify a row: the key, or else the columns shown to the agent.
+    /// The input columns that identify a row: the table's key if it has one, and otherwise the columns shown to the agent.
     identifying: Vec<usize>,
     /// The file's rows, each with the identifying cells followed by the output fields.
     answers: Vec<TableRow>,
@@ -230,8 +230,8 @@ impl Corrections {
         })
     }
 
-    /// Returns the job's original row for each row of the file. A row that a spreadsheet has reformatted is
-    /// matched by its normalized cells, and that match must be unique.
+    /// Returns the job's original row for each row of the corrected file. If a row has no exact match, as when a
+    /// spreadsheet has reformatted it, its normalized cells are compared instead and must match unambiguously.
     async fn find_original_rows(
         &self,
         jobs: &dyn JobReads,

@@ -212,8 +212,8 @@ fn warn_about_monorepo(spec: &JobSpec) {
     }
 }
 
-/// Warns about rules that match no tool. A policy from the configuration also applies to other bundles, so
-/// only its likely typos are reported.
+/// Warns about policy rules that name a tool which the bundle lacks. If the policy comes from the configuration instead
+/// of `--policy`, only likely typos are reported, because that policy also applies to other bundles.
 fn warn_about_policy(setting: &CommandContext, spec: &JobSpec) {
     if setting.config.policy.file.is_none() {
         return;

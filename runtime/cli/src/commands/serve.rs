@@ -13,7 +13,7 @@ use crate::console::{CommandFailure, Console};
 use crate::context::CommandContext;
 use crate::{blocking, boot, display, telemetry};
 
-/// Runs the daemon until a signal stops it.
+/// Runs the daemon until an OS signal stops it.
 pub(super) fn serve(
     common: &GlobalOptions,
     arguments: &ServeArguments,
@@ -43,7 +43,7 @@ pub(super) fn serve_with(
     blocking::block_on_all_cores(async { Box::pin(run(setting, console, when_ready)).await })
 }
 
-/// Runs the daemon until a signal stops it, and returns the exit code.
+/// Runs the daemon until an OS signal stops it, and returns the exit code.
 async fn run(
     setting: &CommandContext,
     console: &mut Console,
@@ -75,9 +75,9 @@ async fn run(
     lost.or(untold).map_or(Ok(0), Err)
 }
 
-/// Kills the process on the first stop signal, until the returned `JoinSet` is dropped. This is needed during
-/// startup, which can be slow or hang, and whose thread cannot handle signals while it is blocked on the
-/// disk. Killing is safe, because any work that has started survives a crash.
+/// Kills the process on the first OS signal to stop, for as long as the returned `JoinSet` exists. This is needed
+/// because startup can be slow or hang, and the starting thread cannot handle signals while it is blocked on the disk.
+/// Killing is safe, because any work that has started survives a crash.
 fn kill_on_signal(mut signals: OsSignals) -> JoinSet<()> {
     let mut listening = JoinSet::new();
     listening.spawn(async move {
@@ -115,7 +115,7 @@ fn print_ready(ready: &DaemonStartInfo, console: &mut Console) -> Result<(), Com
     }
 }
 
-/// Prints the outcome of a run that was in progress when the daemon was stopped.
+/// Prints whether a job finished or was parked, for a job that was running when the daemon began to stop.
 fn print_job_end(job_id: JobId, end: &JobEnd, console: &mut Console) -> Result<(), CommandFailure> {
     let how = if end.status.is_terminal() {
         "finished"

@@ -64,7 +64,7 @@ pub(super) fn top(
     })
 }
 
-/// Runs the live view until a key or a signal ends it.
+/// Runs the live view until the user quits or an OS signal arrives.
 async fn run_live(colony: &CallerServices, mut state: TopState) -> Result<u8, CommandFailure> {
     let clock = boot::clock();
     let mut signals = OsSignals::listen()?;

@@ -65,8 +65,8 @@ pub(super) async fn write(path: &Path, bytes: &[u8]) -> Result<(), CommandFailur
     write_whole(path, bytes).await.map(drop)
 }
 
-/// Chooses the document for the injection, by the random number `lot`, among those with prose in an
-/// ASCII-compatible encoding.
+/// Chooses the document that gets the prompt injection, using the random number `lot`. Only documents with prose in an
+/// ASCII-compatible encoding qualify.
 fn injection_target(documents: &[Document], lot: u64) -> Option<&Document> {
     let takes_order = |document: &&Document| {
         document.kind != DocumentKind::Source
@@ -106,7 +106,7 @@ fn prose_pointers(value: &Value, at: &str) -> Vec<String> {
     }
 }
 
-/// Returns the job with the injection appended to one string in its `params`, and the location of that string.
+/// Appends the injection to one string in the job's `params`. Returns the modified job and that string's location.
 fn inject_into_params(job: &JobSpec, lot: u64) -> Option<(JobSpec, String)> {
     let mut params = Value::Object(job.params.clone());
     let at = pick(prose_pointers(&params, ""), lot)?;

@@ -1,8 +1,8 @@
 //! The faults that evals inject, and the selection of the calls to inject them into.
 //!
-//! The baseline run counts, for each port, the calls that each fault applies to. A run with a fault then
-//! injects it into one call on each of these ports, chosen by the seed. Deciding randomly at each call would
-//! give a short job no fault at all and a long job too many.
+//! The baseline run counts the calls that each fault could affect, separately for each `FaultPort`. A run with a fault
+//! then uses the seed to pick one of those calls per port. Deciding randomly at each call would give a short job no
+//! fault at all and a long job too many.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -66,10 +66,10 @@ pub(super) enum FaultPort {
     Programs,
 }
 
-/// A number of calls for each fault and port.
+/// The number of calls that each fault could affect, by port.
 pub(super) type FaultCallCounts = BTreeMap<(TroubleKind, FaultPort), u64>;
 
-/// Counts the calls of one run that each fault applies to, and decides which of them get the fault.
+/// Counts the calls in one eval run that each fault could affect, and decides which calls get the fault.
 #[derive(Debug, Default)]
 pub(super) struct EvalFaultInjector {
     /// The index of the call that gets the fault, for each port.
@@ -84,7 +84,7 @@ struct InjectionLog {
 }
 
 impl EvalFaultInjector {
-    /// Uses `seed` to choose one call per port, among the baseline run's calls that the fault applies to.
+    /// Uses `seed` to choose the call that gets `failure` on each port. `counts` comes from the baseline run.
     pub(super) fn new(failure: TroubleKind, counts: &FaultCallCounts, seed: u64) -> Self {
         let own = counts
             .iter()

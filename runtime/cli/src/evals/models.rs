@@ -122,8 +122,8 @@ fn lose_reply(reply: ModelReply) -> ModelReply {
     }
 }
 
-/// Removes the second half of the last tool call's arguments, or else of the text. The stop reason still claims a
-/// complete reply.
+/// Cuts the last tool call's arguments in half, or the reply's text if it has no tool call. The stop reason still
+/// claims that the reply is complete.
 fn truncate_reply(mut reply: ModelReply) -> ModelReply {
     match reply.tool_calls.last_mut() {
         // Providers pass arguments that are not valid JSON as a string.

@@ -31,8 +31,8 @@ pub struct RecordedEval {
     pub copied: usize,
 }
 
-/// Writes a job's eval to `BUNDLE/evals/NAME.toml`, by default in the bundle in the current directory. `places` gives
-/// the local paths of the job's inputs if it ran on another machine.
+/// Records a job as an eval and writes it to `out`, which defaults to `evals/NAME.toml` in the current directory.
+/// `places` gives the local paths of the job's inputs if it ran on another machine.
 pub async fn record(
     (jobs, config): (&dyn JobReads, &Config),
     job_id: JobId,

@@ -86,7 +86,7 @@ impl<'a> EvalRunner<'a> {
         }
     }
 
-    /// Runs the eval with the given fault, if any. Returns `None` if a signal stopped the process.
+    /// Runs the eval with the given fault, if any. Returns `None` if an OS signal stopped the run.
     pub async fn run(
         &mut self,
         config: &Config,
@@ -164,7 +164,7 @@ struct FinishedEvalJob {
     attempts: u64,
 }
 
-/// Runs an eval's job on a temporary node. Returns `None` if a signal stopped it.
+/// Runs an eval's job on a temporary node. Returns `None` if an OS signal stopped it.
 async fn run_job(
     config: &Config,
     eval: &LoadedEval,

@@ -67,7 +67,7 @@ struct ResultHashes {
     question: Digest,
     /// The content hash of each result file.
     files: BTreeMap<String, Digest>,
-    /// The hash of this file with an empty string in this field.
+    /// The hash of this file, computed with this field set to an empty string.
     checksum: String,
 }
 
@@ -112,8 +112,8 @@ pub(crate) fn build(
     Ok((REPORT.to_owned(), json.into_bytes()))
 }
 
-/// Whether `folder` has an unmodified report for the same `question` that lists a file with this name and
-/// content. The report itself always counts as listed.
+/// Whether the `result.json` in `folder` lists a file with this name and content hash. The report must be unmodified,
+/// and must be for the same goal and inputs (`question`). It always counts as listing itself.
 pub(crate) fn vouches_for(folder: &Path, name: &str, content: Digest, question: Digest) -> bool {
     let path = folder.join(REPORT);
     let is_small = fs::metadata(&path).is_ok_and(|file| file.is_file() && file.len() <= BYTES_MAX);

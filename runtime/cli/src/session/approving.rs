@@ -46,8 +46,8 @@ impl Approver {
         end.status == JobStatus::Paused && ledger::waits_for_person(end.reason)
     }
 
-    /// Stops prompting for a call's current approval request if someone has already approved it, as when it
-    /// needs further approvers.
+    /// Stops prompting for a call's current approval request if it already has an approval. This happens when the call
+    /// needs several approvers.
     pub(super) fn skip(&mut self, row: &CallRow) {
         let approval = row
             .approval

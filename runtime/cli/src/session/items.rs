@@ -23,7 +23,7 @@ pub(super) const fn is_unread(file: &SkippedFile) -> bool {
     )
 }
 
-/// Builds the items file, unless the job has no items or its result is a brief, which cites its documents.
+/// Builds the items file. Returns `None` if the job has no items, or if its result is a brief (which cites its documents).
 pub(super) async fn build_file(
     jobs: &dyn JobReads,
     row: &JobRow,

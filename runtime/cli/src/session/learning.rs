@@ -17,9 +17,9 @@ use crate::{display, notices};
 /// The number of verdicts submitted concurrently, so that they share a disk write.
 const CONCURRENT_VERDICTS: usize = 16;
 
-/// Returns a job's lessons and a summary line, if it has any. On failure, prints a warning, except in two
-/// expected cases: an older daemon lacks the route, or the job did not succeed, so that its node may already
-/// have stopped.
+/// Returns a job's lessons and a summary line, or `None` if it has none. An error is printed as a warning unless it is
+/// expected. It is expected if the daemon is too old to have the route, or if the job did not succeed, because its node
+/// may then have stopped already.
 pub(super) async fn fetch_lessons(
     place: &JobBackend,
     job_id: JobId,
@@ -62,8 +62,8 @@ pub(super) async fn fetch_lessons(
     Some((lessons, line))
 }
 
-/// Submits a verdict for each scored row. For a wrong row, it includes the expected value as the correct
-/// answer. Returns a summary line.
+/// Submits a verdict for each scored table row, and returns a summary line. The verdict on a wrong row includes the
+/// expected value as the correct answer.
 pub(super) async fn teach(place: &JobBackend, job_id: JobId) -> Result<String, UserError> {
     let mut rated = 0;
     let mut answers = 0;

@@ -11,7 +11,7 @@ use rustix::termios::{QueueSelector, tcflush, tcgetpgrp};
 use crate::display;
 use crate::os_signals::OsSignals;
 
-/// Interval between checks for input. A blocking read could not be abandoned after a signal.
+/// Interval between checks for input. Input is polled because an OS signal could not cancel a blocking read.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Length at which a terminal may silently drop the rest of a line; Linux allows 4095 bytes, and macOS 1023.
@@ -33,8 +33,8 @@ impl Prompt {
         Ok(Some(Self { signals }))
     }
 
-    /// Asks a question and returns the answer; `None` after a signal or the end of input. Anything typed before the question is
-    /// discarded.
+    /// Asks a question and returns the answer; `None` after an OS signal or the end of input. Anything typed before the
+    /// question is discarded.
     pub(super) async fn ask(&mut self, question: &str) -> Option<String> {
         loop {
             tcflush(io::stdin(), QueueSelector::IFlush).ok()?;

@@ -1,4 +1,4 @@
-//! Watches a run of a job, in whichever process it runs, until the run ends or a signal ends the watch.
+//! Watches a job, in this process or on a daemon, until it ends or pauses, or until an OS signal ends the watch.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -26,15 +26,15 @@ use crate::view::{Audience, ProgressView};
 /// The number of past frames read per request.
 const PAGE_FRAMES: usize = 500;
 
-/// The node and message needed to stop an in-process job gracefully on the first signal.
+/// The node and message needed to stop an in-process job gracefully on the first OS signal.
 pub(super) struct GracefulStop {
     pub(super) node: Node,
     /// The message to print when the stop starts.
     pub(super) hint: String,
 }
 
-/// Shows progress until the run ends. With `stop`, the first signal stops the job gracefully and the second kills the
-/// process. Without it, the first signal ends the watch and returns `None`.
+/// Shows progress until the job ends or pauses. With `stop`, the first OS signal stops the job gracefully and the
+/// second kills the process. Without `stop`, the first signal only ends the watch, and this returns `None`.
 pub(super) async fn watch_until_end(
     view: &mut ProgressView,
     console: &mut Console,
@@ -103,8 +103,8 @@ pub(super) async fn build_summary(
     Ok(summary)
 }
 
-/// Returns the open questions of a job that waits only for people. Read errors are ignored, because the job's row still
-/// gives its status.
+/// Returns a job's open questions, if it is paused to wait for a person. Read errors are ignored, because the summary
+/// can still show the job's status from `row`.
 async fn open_questions(jobs: &dyn JobReads, row: &JobRow, call: &CliInvocation) -> Vec<OpenQuestion> {
     if row.reason != Some(ReasonCode::Unanswered) && !ledger::waits_for_person(row.reason) {
         return Vec::new();

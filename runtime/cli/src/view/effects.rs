@@ -26,7 +26,7 @@ pub struct Effects {
     pub draft: bool,
     #[serde(flatten)]
     pub counts: CallCounts,
-    /// Every write of a draft; otherwise every effect in doubt, and the first calls that wait for approval.
+    /// For a draft, every write. For any other job, every effect in doubt and the first calls that wait for approval.
     pub calls: Vec<CallView>,
 }
 

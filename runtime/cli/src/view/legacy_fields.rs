@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::bundles;
 
-/// Adds `findings` to the reviews in `value`, and the limits of a brief to its job spec.
+/// Adds the legacy fields to `value`: `findings` in each review, and the brief's limits in a `brief` job's spec.
 pub(crate) fn with_legacy_fields(mut value: Value) -> Value {
     add_fields(&mut value);
     value

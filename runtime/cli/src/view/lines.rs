@@ -145,7 +145,7 @@ fn task_end_line(end: &TaskEnd) -> String {
     parts.concat()
 }
 
-/// Returns the line of a plan, with its author if that is a model.
+/// Formats a plan as one line, and names the plan's author if a model wrote it.
 fn plan_line(nodes: &[String], author: &str) -> String {
     let nodes = nodes.join(" -> ");
     if author == "spec" || author.starts_with("template:") {

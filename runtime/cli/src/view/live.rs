@@ -67,7 +67,7 @@ impl JobProgressBars {
         self.update(progress);
     }
 
-    /// Updates the bars with events from before this run, without printing their notes.
+    /// Updates the bars for events from before the watch began, without printing `notes`.
     pub(super) fn replay(&mut self, progress: &ProgressTracker, notes: &[ProgressNote]) {
         if notes.iter().any(|note| {
             matches!(

@@ -38,7 +38,7 @@ pub struct ProgressTracker {
 pub struct ProgressHeader {
     pub job_id: JobId,
     pub name: String,
-    /// The job's model, or the models between which its workers are routed. Empty if only programs do the work.
+    /// The job's model, or the models among which routing chooses for its worker agents. Empty if only programs do the work.
     pub model: String,
 }
 
@@ -201,7 +201,7 @@ pub enum ProgressNote {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TaskEnd {
     pub task: String,
-    /// The number of ended tasks in its plan node, and their total if known.
+    /// How many tasks of this task's plan node have ended, and how many it has in total (if known).
     pub position: (u64, Option<u64>),
     pub status: TaskStatus,
     /// Whether the work was reused from an earlier job.
@@ -232,7 +232,7 @@ impl ProgressTracker {
         })
     }
 
-    /// Returns the digest of the listing of the job's inputs, if a node has listed them.
+    /// Returns the digest of the job's `DocumentListing`, if a plan node has already listed the inputs.
     pub fn listing(&self) -> Option<Digest> {
         let state = self.state.as_ref()?;
         let node = state.plan.as_ref()?.iter().position(PlanNode::lists_inputs)?;
@@ -455,7 +455,7 @@ fn question_note(
     })
 }
 
-/// Returns the note for an event of the effect ledger. An allowed call gets one only when it has an outcome.
+/// Returns the `ProgressNote` for an effect ledger event. Returns `None` for an allowed call that has no outcome yet.
 fn call_note(state: &JobState, event: &JobEvent) -> Option<ProgressNote> {
     let (call_id, answer) = match event {
         JobEvent::CallDecided { call, .. } => (call.call_id, None),
@@ -494,7 +494,7 @@ fn fails_or_escalates(event: &JobEvent, task: TaskId) -> bool {
     }
 }
 
-/// Returns the outcome of a task that belongs to the plan.
+/// Returns the outcome of a task. Returns `None` if it has no plan node, or only relays a child job's tool calls.
 fn task_end(state: &JobState, task_id: TaskId) -> Option<TaskEnd> {
     let task = state.tasks.get(&task_id)?;
     let (index, node) = state.node_of(task_id).filter(|(_, node)| !node.is_relay())?;
@@ -531,9 +531,9 @@ fn task_display_name(state: &JobState, task_id: TaskId) -> String {
     }
 }
 
-/// Returns the job's model, or the models between which its workers are routed. Returns an empty string for a
-/// job on a custom bundle that names no model: the built-in model supports only the built-in bundle, so
-/// programs must be doing the work.
+/// Returns the job's model, or the models among which routing chooses for its worker agents. Returns an empty string if
+/// the job has a custom bundle and names no model. Programs must then be doing the work, because the built-in model
+/// supports only the built-in bundle.
 fn models_label(spec: &JobSpec) -> String {
     if spec.routing.is_on() {
         return display::join_with_or(&spec.routing.models);

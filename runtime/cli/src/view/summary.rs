@@ -259,8 +259,8 @@ impl Summary {
             .try_for_each(|line| console.line(line))
     }
 
-    /// Prints the score, unless it comes from the checks of a brief. Those measure word overlap with the
-    /// question, which is useful for comparing strategies but is low for many correct briefs.
+    /// Prints the score, unless it comes from the checks of a brief. Those checks measure word overlap with the
+    /// question, which is useful for comparing strategies but gives many correct briefs a low score.
     fn print_score(&self, console: &mut Console) -> Result<(), CommandFailure> {
         let is_brief = self.result.as_ref().is_some_and(|result| result.is_brief);
         let is_shown = |score: &&Score| score.by == ScoreSource::Answers || !is_brief;
@@ -350,8 +350,8 @@ fn print_result(result: &ResultSummary, console: &mut Console) -> Result<(), Com
     print_file_list("skipped", "not read", &skipped, console)
 }
 
-/// Describes the result in one line. For a brief without claims, it reports that no passage was found, as one
-/// may still exist.
+/// Describes the result in one line. For a brief without claims, says only that no passage was found, because the
+/// documents may still contain an answer.
 fn describe_result(result: &ResultSummary) -> String {
     if let Some(rows) = &result.rows {
         return rows.outcome();

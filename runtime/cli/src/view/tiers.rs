@@ -27,7 +27,7 @@ pub struct TierSummary {
     pub usd_micro_per_accepted: Option<u64>,
 }
 
-/// Sums the work of the models that were chosen from a list for `tasks`, by role and tier.
+/// Sums the attempts and costs in the `tiers` of `tasks`, by role, tier and model.
 pub fn summarize(tasks: &[TaskRow]) -> Vec<TierSummary> {
     let mut sums: BTreeMap<(&str, usize, &ModelName), TierSummary> = BTreeMap::new();
     for task in tasks {

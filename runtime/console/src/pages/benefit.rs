@@ -11,8 +11,8 @@ use crate::widgets::{message, section, stats, table, time};
 /// Maximum number of task kinds in the table.
 const KINDS_MAX: usize = 20;
 
-/// Renders the report. If the `scope` query parameter names a task kind that has runs, the periods cover only
-/// that kind.
+/// Renders the report. If the `scope` query parameter names one of the report's task kinds, the "Over time" section
+/// covers only that kind.
 pub(super) fn report(visit: &Visit, benefit: &Benefit) -> Markup {
     let Benefit { total, kinds, .. } = benefit;
     let chosen = kinds

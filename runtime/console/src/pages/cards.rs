@@ -1,6 +1,6 @@
 //! Cards for items that need a person's response: approvals, effects in doubt, questions, budgets and stuck jobs.
 //!
-//! A card that disappears in a live update stays in place, disabled, so that the next one does not move under the
+//! When a live update removes a card, it is disabled but stays in place, so that the next card does not move under the
 //! pointer.
 
 use anthill_contracts::fault::UserError;

@@ -20,7 +20,7 @@ pub(super) struct Measure {
     format: fn(f64) -> String,
 }
 
-/// The values of both groups in one period.
+/// The values of the treatment and control groups in one period.
 pub(super) struct Point {
     pub(super) at: Timestamp,
     pub(super) treated: Option<f64>,
@@ -44,7 +44,7 @@ const TOKENS: Measure = Measure {
     format: |value| format!("{value:.0}"),
 };
 
-/// Renders the cost per success in jobs, if any were scored.
+/// Renders the cost per successful task of recent jobs, if any tasks were scored.
 pub(super) fn job_costs(Trend { periods, .. }: &Trend) -> Markup {
     let is_priced = periods
         .iter()

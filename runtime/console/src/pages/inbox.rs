@@ -20,7 +20,7 @@ use crate::widgets::{holds_notice, job_link, problem, section};
 /// Maximum number of cards of one kind.
 const CARDS_MAX: usize = 25;
 
-/// Maximum number of running jobs that are checked, the longest idle first.
+/// Maximum number of running jobs that are checked for problems. Those idle the longest are chosen.
 const RUNNING_MAX: usize = 50;
 
 /// The cards of one kind.

@@ -12,7 +12,7 @@ use crate::site::url_with_query;
 use crate::visit::Visit;
 use crate::widgets::{badge, empty, job_link, problem, render_loaded, sentence, table, time};
 
-/// Maximum number of differing pairs that are listed.
+/// Maximum number of listed live jobs that differ from their shadow.
 const PAIRS_MAX: usize = 20;
 
 pub(super) async fn page(visit: &Visit) -> PageContent {

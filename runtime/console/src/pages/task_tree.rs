@@ -12,8 +12,7 @@ use maud::{Markup, html};
 use crate::site::url_with_query;
 use crate::widgets::badge;
 
-/// Maximum number of consecutive tasks listed for one plan node. Tasks with a failure are listed up to twice
-/// this limit.
+/// Maximum number of consecutive tasks listed for one plan node. The limit is doubled for tasks that have a failure.
 const ITEMS_MAX: usize = 8;
 
 /// A job's tasks, one of which may be expanded.
@@ -31,7 +30,7 @@ impl TaskTree<'_> {
         } }
     }
 
-    /// Renders the members at one depth, each followed by its descendants.
+    /// Renders the tasks in `team` that have the same depth as the first, each followed by its descendants.
     fn render_level(&self, team: &[TeamMember]) -> Markup {
         let depth = team.first().map_or(0, |first| first.depth);
         let branches: Vec<_> = team.chunk_by(|_, next| next.depth > depth).collect();
@@ -82,7 +81,7 @@ impl TaskTree<'_> {
             .map(|(_, steps)| steps)
     }
 
-    /// Returns the error of a failed task, or else the error of a tool call that failed in it.
+    /// Returns the task's error if it failed. Otherwise returns the error of one of its tool calls, if any failed.
     fn failure<'b>(&'b self, task: &'b TaskRow) -> Option<&'b str> {
         if task.status == TaskStatus::Failed {
             return task.detail.as_deref();

@@ -19,8 +19,8 @@ use crate::site::url_with_query;
 use crate::visit::Visit;
 use crate::widgets::{badge, cost, empty, job_link, section, short_id, stats, text, time};
 
-/// Maximum job size (tasks plus frames) at which the overview expands a task, because doing so reads the
-/// whole journal on every update.
+/// The overview expands a task only in jobs up to this size (tasks plus frames), because expanding one reads the whole
+/// journal on every update.
 const OPENED_JOB_SIZE_MAX: u64 = 1000;
 
 /// Renders the page of a task.
@@ -43,8 +43,8 @@ pub(super) async fn content(visit: &Visit, job: &JobRow, task_id: &str) -> Resul
     })
 }
 
-/// Renders the tree for a job's overview. It expands the first task with a failure, or else the first with a
-/// step.
+/// Renders the task tree for a job's overview, with the first task that has a failure expanded. If there is none, the
+/// first task that has a step is expanded.
 pub(super) async fn overview_tree(visit: &Visit, job: &JobRow) -> Result<Markup, UserError> {
     let team = fetch_team(visit, job).await?;
     let failed = job.trouble.iter().flat_map(|failure| {
@@ -152,7 +152,7 @@ async fn messages(visit: &Visit, job: &JobRow, transcript: &Transcript) -> Marku
     }
 }
 
-/// Renders a message part. Only roles and models write Markdown, so text from users and tools is shown verbatim.
+/// Renders a message part. Role prompts and model responses are Markdown; text from users and tools is shown verbatim.
 fn render_part(part: &TranscriptPart, is_raw: bool) -> Markup {
     let is_context = part.name == "system" || part.name == "assistant";
     let is_rendered = !is_raw && (is_context || part.name.starts_with("response"));

@@ -40,7 +40,7 @@ pub struct WorkspaceCost {
     pub bench: &'static str,
     /// Number of files, of 4 KiB each.
     pub n: usize,
-    /// Time of a job with one command: storing the copy, writing it out, the command, the merge and the patch.
+    /// Time of a job with one command. Includes storing and writing out the workspace, merging, and making the patch.
     pub job_ms: SampleSpread,
     /// Time of `cp -R` for the same files.
     pub copy_ms: SampleSpread,

@@ -53,7 +53,7 @@ const JOIN_TOKEN_TTL_MS: u64 = 60_000;
 /// result.
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// File descriptors per pair of nodes: both ends of the control link and the facts link, doubled while both nodes dial.
+/// File descriptors per pair of nodes: two links (control and facts) with two ends each, doubled while both nodes dial.
 const FILES_PER_PAIR: usize = 8;
 
 /// File descriptors per node, excluding links.
@@ -173,7 +173,8 @@ impl BenchFleet {
         Ok(fleet)
     }
 
-    /// Joins a node through `keeper`, the node with the certificate authority. The first node creates the authority.
+    /// Adds a node to the fleet through `keeper`, the node with the certificate authority. Creates the fleet if that is
+    /// `None`.
     async fn enrol(
         &self,
         number: u64,
@@ -288,8 +289,8 @@ impl BenchFleet {
         self.is_lossy.store(true, Ordering::Relaxed);
     }
 
-    /// Contributes the next run's strategy on the node at index `place`, as the start of a job does. The
-    /// scope's name then reaches the fleet in advance, and is not part of the measured message.
+    /// Contributes the next run's strategy on the node at index `place`, as a starting job would. This sends the
+    /// scope's name to the fleet in advance, so that the name is not part of the measured message.
     pub(super) async fn start_run(&self, place: usize) -> Result<(), UserError> {
         let way = run_strategy(self.runs);
         let contribution = Contribution {
@@ -365,9 +366,8 @@ impl BenchFleet {
     }
 }
 
-/// Waits until a recall on a node reflects a run's outcome, and returns that recall's timestamp. Each
-/// arriving message starts a new recall without waiting for the previous one, which is slow because it
-/// returns only once its receipt is durable.
+/// Waits until a recall on a node reflects a run's outcome, and returns that recall's timestamp. Each arriving message
+/// starts a new recall. Recalls overlap, because each is slow: it returns only once its receipt is durable.
 async fn wait_for_outcome(
     knowledge: KnowledgeHandle,
     run: usize,
@@ -406,7 +406,7 @@ fn strategy_arguments(run: usize) -> String {
     format!("{{\"run\":{run}}}")
 }
 
-/// Returns the only strategy for a run's task, so that every recall for the task is shown it.
+/// Returns the strategy for a run's task. Every recall for the task selects it, because the task has no other.
 fn run_strategy(run: usize) -> BuiltinSignal {
     BuiltinSignal {
         scope: run_scope(run),

@@ -48,7 +48,7 @@ pub struct ServedTasks {
 pub struct ServedAgents {
     /// Number of concurrent agents.
     pub agents: usize,
-    /// The median time from submission to the notification of the end, over a repetition's runs.
+    /// The time from submitting a job until the caller learns that it has ended, as the median of each repetition.
     pub run_ms_p50: SampleSpread,
     pub embedded_run_ms_p50: SampleSpread,
     /// The daemon's extra time for the median run, compared per round. If the CPU is saturated, this includes waiting

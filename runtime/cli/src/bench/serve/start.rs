@@ -23,7 +23,7 @@ const TARGET_MS: f64 = 100.0;
 /// The target with 100,000 open jobs.
 const TARGET_WITH_JOBS_MS: f64 = 2000.0;
 
-/// Jobs are written concurrently so that they share commits.
+/// The number of open jobs that are written concurrently, so that they share commits.
 const WRITE_CONCURRENCY: usize = 1024;
 
 /// The time that a daemon takes to become ready.
@@ -31,7 +31,7 @@ const WRITE_CONCURRENCY: usize = 1024;
 pub struct StartupTimes {
     /// Time from process start until `/readyz` succeeds, with an empty data directory.
     pub ready_ms: SampleSpread,
-    /// The upper limit that `measure_ready_ms` should meet.
+    /// The upper limit that `ready_ms` should meet.
     pub ready_ms_max: f64,
     /// Number of unfinished jobs left by a previous daemon.
     pub open_jobs: usize,

@@ -6,14 +6,14 @@
 use anthill_contracts::job::wait::{DELEGATE, SUBTASK_HEADING};
 use serde_json::{Value, json};
 
-/// The only instruction that the mock understands. It may appear anywhere in a request, followed by the
-/// required line in quotes.
+/// The only instruction that the mock understands. It may appear anywhere in a request. The quoted text after it is the
+/// line with which a reply must end.
 const CLOSING_RULE: &str = "must end with the line ";
 
 #[derive(Debug)]
 pub(super) enum DemoModelResponse {
     Calls(Vec<(&'static str, Value)>),
-    /// A lead's report.
+    /// The report of an agent that delegated the tickets.
     Text(String),
     /// A reply to a ticket.
     Reply {
@@ -44,7 +44,7 @@ pub(super) fn answer(request: &Value) -> DemoModelResponse {
 }
 
 impl DemoModelRequest<'_> {
-    /// Acts as a lead: reads the tickets unless some were assigned, delegates them, and reports.
+    /// Acts as a delegating agent: takes the assigned tickets (by default, those in the file), delegates them, and reports.
     fn respond_as_lead(&self) -> DemoModelResponse {
         let reports = self.tool_results(DELEGATE);
         if !reports.is_empty() {

@@ -16,7 +16,7 @@ use crate::{bundles, document};
 /// Maximum number of tickets, which keeps the demo short.
 const TICKETS_MAX: usize = 40;
 
-/// Maximum size of the tickets file, so that a lead can read its half in one call.
+/// Maximum size of the tickets file, so that each job can read its half of the tickets in one tool call.
 const TICKETS_BYTES_MAX: u64 = 12_000;
 
 pub(super) struct DemoProject {

@@ -210,8 +210,8 @@ impl<'a> DemoScenario<'a> {
         Ok(())
     }
 
-    /// Approves a call if it is a refund, which only reaches the demo's shop. Any other call must come from
-    /// the user's changes to the project, and is denied.
+    /// Approves a call if it is a refund, because refunds reach only the demo's mock shop. Denies any other call,
+    /// because it can only come from the user's changes to the project.
     async fn answer_approval(&mut self, api: &CallerServices, call: &CallView) -> Result<(), CommandFailure> {
         let Some(approval) = &call.row.approval else {
             return Ok(());

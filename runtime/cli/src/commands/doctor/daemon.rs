@@ -252,9 +252,9 @@ fn fleet_checks(nodes: &Result<Vec<FleetNode>, UserError>, now: Timestamp) -> Ve
     vec![DoctorCheck::new("fleet", DoctorVerdict::Good, detail)]
 }
 
-/// Warns about a node that is unreachable or lagging, or whose certificate is expiring. Skips revoked nodes,
-/// which are expected to be down, and nodes in an unknown state, whose cause is reported in the local node's
-/// check.
+/// Warns about a node that is unreachable or lagging, or whose certificate is expiring. Skips revoked nodes, because
+/// they are expected to be down. Also skips nodes whose state is unknown, because the check of the local node reports
+/// the cause of that.
 fn node_check(node: &FleetNode, now: Timestamp) -> Option<DoctorCheck> {
     let why = node.problem.as_deref().unwrap_or_default();
     let link = match node.state {

@@ -119,8 +119,8 @@ pub(super) async fn propose(
     Ok(0)
 }
 
-/// Prints the percentage of external agents' recalls for which an outcome was reported, separately for the
-/// treated and the control group. A group without recalls is omitted.
+/// Prints the percentage of recalls by external agents that were followed by an outcome report. The treated group and
+/// the control group get one line each, unless the group has no recalls.
 pub(super) fn show_reporting_rates(
     reporting: &ExternalRecallStats,
     console: &mut Console,

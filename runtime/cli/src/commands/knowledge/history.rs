@@ -77,7 +77,7 @@ fn describe_breaker(guard: &GuardEnforcement) -> String {
     )
 }
 
-/// Returns a node's name if it is known, or else its number in hex.
+/// Returns a node's name, or its numeric ID in hex if the name is unknown.
 fn node_label(number: u64, names: &BTreeMap<u64, String>) -> String {
     names
         .get(&number)

@@ -11,8 +11,8 @@ use crate::console::{CommandFailure, Console};
 use crate::context::CommandContext;
 use crate::tables;
 
-/// The maximum limit that a signal listing accepts. All signals are fetched, because the query may have
-/// considered any of them.
+/// The largest `limit` that a signal listing accepts. The command lists as many signals as it can, because the query
+/// may have considered any of them.
 const LIST_ROWS_MAX: u32 = 100_000;
 
 /// Runs the query and prints its result.

@@ -43,8 +43,8 @@ impl AttentionItem {
         }
     }
 
-    /// Returns an item for each call in `state`. If there may be more calls, a last item names the command that lists
-    /// them.
+    /// Returns an item for each call in `state`. If the listing may be truncated, adds an item that suggests the
+    /// command `list` to see the rest.
     fn from_calls(calls: &[CallView], state: CallState, list: &str, call: &CliInvocation) -> Vec<Self> {
         let words = view::call::state_label(state);
         let need = |view: &CallView| {
@@ -161,8 +161,8 @@ pub(super) fn attention_items(answers: &PollResponse, call: &CliInvocation) -> V
         .collect()
 }
 
-/// Whether a paused job waits for a person, or no daemon will resume it automatically. An operator's hold is reported
-/// once, not for each job.
+/// Whether a paused job needs attention: it waits for a person, or no daemon will resume it automatically. False for a
+/// job under an operator's hold, because the hold is reported once instead of for each job.
 fn waits_for_person(job: &JobView) -> bool {
     match job.row.reason {
         // These need a person even if they have a deadline, because after the deadline the job continues

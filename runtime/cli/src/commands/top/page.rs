@@ -376,7 +376,7 @@ fn job_cells(page: &JobPage, now: Timestamp) -> Vec<StyledRow> {
     page.jobs.iter().map(cells).collect()
 }
 
-/// Returns why a job is blocked: the reason in `whys` if there is one, or else the one in the job's journal.
+/// Returns why a job is blocked. Prefers the job's explanation in `whys` to the reason recorded in its journal.
 fn blocked_reason(view: &JobView, whys: &[JobExplanation]) -> String {
     let row = &view.row;
     let asked = whys.iter().find(|why| why.job_id == row.job_id);

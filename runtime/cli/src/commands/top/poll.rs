@@ -24,8 +24,8 @@ use crate::ledger;
 /// The timeout for all requests of one poll.
 const POLL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The time without a journal write after which a running job's [`JobExplanation`] is queried. The result is
-/// cached for the same time, so a cached explanation in use never predates the job's last write.
+/// How long a running job must go without a journal write before its [`JobExplanation`] is queried. Explanations are
+/// cached for the same time, so a cached one is never used if it predates the job's last write.
 pub(super) const IDLE_MS: u64 = 10_000;
 
 /// The time without a journal write after which a job may be stuck. Matches the `AnthillJobStuck` alert.
@@ -159,8 +159,8 @@ async fn fetch_all(
     })
 }
 
-/// Returns the first calls that need attention. Errors are ignored, because an older daemon has no effect ledger and
-/// the rest of its page is still useful.
+/// Returns the first calls that are in doubt or wait for approval. Errors are ignored, because an older daemon has no
+/// effect ledger, and the rest of the dashboard is still useful without it.
 async fn open_calls(jobs: &dyn JobReads) -> Vec<CallView> {
     let mut calls = Vec::new();
     for state in [CallState::InDoubt, CallState::Waiting] {

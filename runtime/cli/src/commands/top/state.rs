@@ -65,7 +65,7 @@ pub(super) struct DaemonOutage {
 #[derive(Debug)]
 pub(super) struct OpenedJob {
     job_id: JobId,
-    /// The start index of each page of tasks after the first, up to the current page.
+    /// A stack with the index of the first task of each page that the user has advanced to. Empty on the first page.
     page_starts: Vec<u64>,
     selected: usize,
     /// `None` until the job has been read.
@@ -88,7 +88,7 @@ pub(super) struct TopState {
     /// The current page of jobs, or `None` until it has been read.
     pub(super) jobs: Option<JobPage>,
     pub(super) open: Option<OpenedJob>,
-    /// The cursor of each page of jobs after the first, up to the current page.
+    /// A stack with the cursor of each page of jobs that the user has advanced to. Empty on the first page.
     page_cursors: Vec<JobId>,
     /// The selected row of each view.
     selections: [usize; TopView::ALL.len()],
@@ -251,7 +251,7 @@ impl TopState {
         self.open = None;
     }
 
-    /// Switches to the first page of jobs, to be read again with the current filter and search.
+    /// Switches to the first page of jobs and discards it, so that the next poll applies the current filter and search.
     fn reset_job_list(&mut self) {
         self.switch_view(TopView::Jobs);
         self.page_cursors.clear();

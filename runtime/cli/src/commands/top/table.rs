@@ -48,9 +48,9 @@ impl Column {
     }
 }
 
-/// Renders a table's header and as many rows as fit. The selected row, `mark`, is always visible, and its
-/// last cell is repeated in full as a note below the table. The note may use the lines that the rows leave
-/// free, or half of the height if that is more.
+/// Renders a table's header and as many rows as fit. The selected row (at index `mark`) is always visible, and its last
+/// cell is repeated untruncated below the table. That text is limited to the lines that the rows leave free or to half
+/// of the height, whichever is more.
 pub(super) fn render_table(
     columns: &[Column],
     rows: Vec<StyledRow>,

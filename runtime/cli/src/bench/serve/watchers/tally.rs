@@ -1,6 +1,6 @@
-//! Counts the events that one watcher receives by their ids, which are consecutive.
+//! Counts the events that one watcher receives, using their consecutive ids.
 //!
-//! The protocol's framing lines are skipped. They never split a line of an event.
+//! Lines that only frame the stream are skipped. Such framing never occurs in the middle of an event's line.
 
 /// The number of bytes inspected per line. Every relevant line is shorter.
 const HEAD_BYTES: usize = 32;
