@@ -20,7 +20,7 @@ use crate::dispatch::{CallIntent, CallOrder};
 
 pub use anthill_contracts::fault::AgentFailure;
 
-/// The start of a crash's detail if the task's own code reported an error and asked to run again.
+/// The prefix of a crash's detail message when the task's own code reported an error and asked to run again.
 pub const HANDLER_FAILED: &str = "its handler failed";
 
 /// The function that an agent performs for its task.
@@ -45,7 +45,6 @@ impl AgentKind {
     }
 }
 
-/// Identifies an agent within a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AgentKey {
     pub task_id: TaskId,
@@ -85,7 +84,7 @@ pub enum AgentEvent {
     ReserveConcurrent(Reservation),
     /// The step's model request is about to be sent. The agent waits until this is journaled.
     SendingRequest(StepId),
-    /// The tenant's budget has lowered the maximum cost of the step's request. Sent before [`Self::SendingRequest`].
+    /// The step's maximum cost was lowered to this amount to fit the tenant's budget. Sent before [`Self::SendingRequest`].
     ReservationLowered(StepId, Amount),
     /// Claims the named piece of work in this step. The agent waits for the decision.
     Claim(StepId, String),
@@ -160,7 +159,7 @@ pub struct MergedProposal {
 /// A task's changes, rebased onto the newest state of the workspace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MergedCopy {
-    /// The number of merges in that state.
+    /// Identifies the workspace state that the changes were rebased onto, by the number of merges that it contains.
     pub onto: u32,
     /// The changes that remain, if any.
     pub changes: Option<Blob>,

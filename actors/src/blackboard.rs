@@ -27,7 +27,7 @@ const CALL_TIME_MAX: Duration = Duration::from_secs(30);
 /// Delay before retrying a call while the blackboard is restarting.
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Maximum number of crashes that one request may cause. Crashes before the request is dequeued do not count.
+/// Maximum number of blackboard crashes that one request may cause. Crashes before the request is dequeued do not count.
 const CRASHES_MAX: u32 = 3;
 
 /// Mailbox capacity: enough for one request per agent, plus the lead's notifications of journaled versions.

@@ -15,17 +15,16 @@ use anthill_contracts::ports::native::{
 use anthill_contracts::ports::sources::InputSources;
 use serde_json::{Map, Value, json};
 
-/// The material kind of a table row, and the row's key in the material's data. A row is not stored as a
-/// `PromptPiece`, because pieces may be omitted from a prompt.
+/// The `PromptMaterial` kind for a table row, and also the key that holds the row in the material's data. A row is not stored
+/// as a `PromptPiece`, because pieces may be omitted from a prompt.
 pub(crate) const ROW_KEY: &str = "row";
 
-/// The key in the material's `words` that holds the name of its document or chunk.
+/// The key in `PromptMaterial::words` that holds the name of the input document or chunk.
 pub(crate) const DOCUMENT_KEY: &str = "#document";
 
 /// The key under which a role that proposes changes receives the artifact to change.
 pub(crate) const TARGET_KEY: &str = "target";
 
-/// The composer for a role that names none.
 #[derive(Debug, Clone)]
 pub(crate) struct DefaultComposer {
     pub(crate) input: RoleInput,

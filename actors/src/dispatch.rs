@@ -20,7 +20,7 @@ pub use anthill_contracts::job::call::DRAFT_RESULT;
 pub struct CallIntent {
     pub call_id: ToolCallId,
     pub call: Arc<ToolCall>,
-    /// The agent's reason, for an approver; may be empty.
+    /// The agent's reason for making the call, which is shown to an approver. May be empty.
     pub reason: String,
     /// The reason why the agent's role may not make this call, if any.
     pub refusal: Option<String>,
@@ -28,8 +28,8 @@ pub struct CallIntent {
     pub question: Option<String>,
     /// The program's declaration of the call, if the program runs the call itself.
     pub declared_step: Option<DeclaredStep>,
-    /// If this call is a delegation, the delegations that directly follow it in the same response and may
-    /// start together with it.
+    /// If this call is a delegation: the delegations that directly follow it in the same model response. The lead may start
+    /// them all together.
     pub following: Vec<(ToolCallId, ToolCall)>,
     /// The blob that the lead ordered the agent to load.
     pub loaded: Option<Blob>,
@@ -71,19 +71,19 @@ pub enum CallOrder {
         /// The blob that holds the output's text, if the outcome comes from the effect ledger.
         stored: Option<Digest>,
     },
-    /// Record the outcome of an earlier call, with a list of the writes that came after it. The exchange ends.
+    /// Record an earlier call's outcome as this step's outcome, and list the writes made since that call. The exchange ends.
     Replay {
-        /// The outcome, with a note to which the list is appended.
+        /// The earlier outcome, with a note. The list of later writes is appended to that note.
         output: Box<ToolOutput>,
         /// The blob that holds the output's text.
         stored: Option<Digest>,
         /// The tools and arguments of the later writes.
         later: Vec<(String, Digest)>,
     },
-    /// Record this blob as the step's outcome. It holds the outcome of a step in the fork's parent job or in
-    /// a relay task. The exchange ends.
+    /// Record this blob as the step's outcome. The blob holds the outcome of a step that already ran, either in the fork's
+    /// parent job or in a task that relays calls for a child job. The exchange ends.
     Recorded(Digest),
-    /// Record a page of these steps as the outcome of `expand`. The exchange ends.
+    /// Render one page of these steps, and record it as the outcome of the `expand` tool call. The exchange ends.
     Page(Vec<StepRecord>),
     /// Stop. The lead has already decided how to handle the task.
     Stop,

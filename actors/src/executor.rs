@@ -81,7 +81,7 @@ impl ExecutorHandle {
         self.current.backlog()
     }
 
-    /// Maximum number of queued or running calls, which exceeds the typical number of agents on a node. Further callers
+    /// Maximum number of queued or running calls. The value exceeds the typical number of agents on a node. Further callers
     /// wait for capacity in FIFO order.
     pub const CALLS_WAITING_MAX: usize = 16_384;
 

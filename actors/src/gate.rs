@@ -64,9 +64,9 @@ pub struct CallOrigin {
     pub role: Option<String>,
     /// The job's priority, from 1 (highest) to 5 (lowest).
     pub priority: u8,
-    /// Whether other agents of the job are waiting for budget. Set only if this agent's next step was
-    /// reserved before the agent started. The others may need the unspent part of that reservation while they
-    /// hold slots, so this agent must not wait for a slot meanwhile.
+    /// Whether other agents of the job are waiting for budget. `Some` only if this agent's next step was reserved before the
+    /// agent started. While the value is `true`, this agent must not wait for a slot, because the other agents may be holding
+    /// slots while they wait for the unspent part of its reservation.
     pub has_budget_waiters: Option<watch::Receiver<bool>>,
 }
 
@@ -161,8 +161,8 @@ impl Gate {
         }
     }
 
-    /// Waits until an SDK worker leases the task, or returns `None` if no worker can connect. `reserved` is
-    /// the task's ID if a worker may still be running its handler; that worker is then preferred.
+    /// Waits until an SDK worker leases the task, or returns `None` if no worker can connect. Pass the task's ID as
+    /// `reserved` if a worker may still be running the task's handler, so that this worker is preferred.
     pub async fn worker(
         &self,
         origin: &CallOrigin,
@@ -227,8 +227,8 @@ impl Gate {
         }))
     }
 
-    /// Runs a model request that costs at most `worst`. `asking` makes the request, and receives the
-    /// scheduler from which the provider acquires slots before each try.
+    /// Runs a model request that costs at most `worst`. The closure `asking` makes the request. It receives a scheduler,
+    /// which the provider uses to acquire slots before each try.
     pub async fn call_model<F>(
         &self,
         origin: &Arc<CallOrigin>,
@@ -321,8 +321,8 @@ impl Gate {
             .await?
     }
 
-    /// Runs one attempt at a write, after acquiring a slot for the tool and then `place`, a slot in the pool that the
-    /// tools share.
+    /// Runs one attempt at a write. First acquires a slot for the tool, and then awaits `place`, which acquires a slot in the
+    /// pool that the tools share.
     pub async fn write<P: Send, T>(
         &self,
         origin: &CallOrigin,

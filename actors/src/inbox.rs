@@ -30,8 +30,8 @@ mod listener;
 pub use listener::Listener;
 pub(crate) use listener::{NOT_UTF8, run_filter};
 
-/// Maximum number of queued requests. One more is accepted if it lets an open exclusive step proceed, and one
-/// `fail` is always accepted.
+/// Maximum number of queued requests. One extra request is accepted if an unfinished exclusive step needs it to proceed. One
+/// `fail` request is always accepted.
 const QUEUED_MAX: usize = 64;
 
 /// Total size of the queued requests above which new ones are rejected.
@@ -40,7 +40,7 @@ const QUEUED_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Time for which a postponed request waits for other requests.
 const POSTPONE_TIME: Duration = Duration::from_secs(1);
 
-/// Receives the response to a request: an optional line, or the reason why the task has stopped.
+/// Receives the response to a request. `Ok` holds the protocol line to send back, if any. `Err` says why the task stopped.
 pub type ResponseSlot = Arc<SetOnce<Result<Option<Arc<ProtocolLine>>, UserError>>>;
 
 /// The stage at which a worker was lost.
@@ -74,9 +74,9 @@ struct TaskInboxState {
     current: Option<InboxRequest>,
     /// The response slots of the detached model calls.
     detached: Vec<ResponseSlot>,
-    /// The IDs of the open exclusive steps, each nested in the previous one.
+    /// The IDs of the unfinished exclusive steps, outermost first. Only requests nested in such a step may run during it.
     exclusive: Vec<String>,
-    /// The IDs of the open reads inside those steps.
+    /// The IDs of the unfinished read-only steps that are nested in the steps in `exclusive`.
     inner_reads: Vec<String>,
     /// The number of requests answered so far.
     answered: u64,
@@ -99,8 +99,8 @@ struct InboxRequest {
     path: String,
     deltas: Option<DeltaSink>,
     slot: ResponseSlot,
-    /// Set if the request is postponed: the value of `answered` at that time, and the deadline for another
-    /// request to be answered.
+    /// Set if the request is postponed. Holds the inbox's `answered` count at that moment, and the time at which the request
+    /// stops waiting for another request to be answered.
     postponed: Option<(u64, Duration)>,
 }
 
@@ -123,7 +123,7 @@ enum InboxRequestKind {
 }
 
 impl TaskInboxState {
-    /// Whether the innermost open exclusive step, if any, allows this request to be handled.
+    /// Whether this request may be handled now. During an exclusive step, most requests must be nested in that step.
     fn may_handle(&self, kind: &InboxRequestKind, path: &str) -> bool {
         match (kind, self.exclusive.last()) {
             (InboxRequestKind::Done(id), Some(open)) => id == open || self.inner_reads.contains(id),
@@ -134,8 +134,8 @@ impl TaskInboxState {
         }
     }
 
-    /// Returns the index of the first ready request if it can be handled beside open model calls: another model call, or
-    /// the start or end of a read. Progress messages are skipped.
+    /// Returns the index of the first ready request, if it can be handled while model calls are in flight. That applies to
+    /// another model call, and to the start or end of a read-only step. Progress messages are skipped.
     fn next_concurrent_index(&self) -> Option<usize> {
         let is_ready = |request: &InboxRequest| {
             request.kind != InboxRequestKind::Progress
@@ -375,8 +375,8 @@ impl TaskInbox {
         let _ = request.slot.set(Ok(Some(Arc::new(line))));
     }
 
-    /// Makes the next request the current one, if it can be handled beside open model calls. A model call is taken only
-    /// with `may_ask`.
+    /// Makes the next request the current one, if it can be handled while model calls are in flight. If that request is
+    /// itself a model call, it is taken only if `may_ask` is true.
     pub(crate) fn take_concurrent(&self, may_ask: bool) -> Option<Vec<u8>> {
         let mut state = self.lock_unexpired();
         let place = state
@@ -391,8 +391,8 @@ impl TaskInbox {
         self.lock().loss
     }
 
-    /// Requeues the current request. Returns `false` instead if nothing else has been answered since it was last
-    /// postponed.
+    /// Moves the current request to the back of the queue. Does nothing and returns `false` if the request was postponed
+    /// before and no other request has been answered since.
     pub(crate) fn postpone(&self) -> bool {
         let mut state = self.lock();
         let answered = state.answered;

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use crate::default_composer::composer_for_role;
 
-/// Incremented when the same inputs produce different work for a reason that the key does not cover.
+/// Part of every memo key. Increment it when a change that the key does not cover makes the same inputs produce other work.
 const MEMO_VERSION: u32 = 2;
 
 /// The input of a task.
@@ -26,7 +26,7 @@ const MEMO_VERSION: u32 = 2;
 pub enum MemoInput<'a> {
     /// One item of a list.
     Item(&'a MapItem),
-    /// The outputs of other tasks, or documents that the task finds by itself, treated as a single input.
+    /// The task's whole input, taken as one unit: either other tasks' outputs or the documents that the task finds by itself.
     Whole {
         /// The digests of the outputs that the task builds on, in task order.
         bodies: &'a [Digest],
@@ -186,8 +186,8 @@ fn known_answers<'a>(spec: &'a JobSpec, input: MemoInput<'a>) -> Option<Vec<&'a 
     (!known.is_empty()).then_some(known)
 }
 
-/// Returns the models that may produce the work. In a routed job, work from any of its models is as good as what a new
-/// run would produce.
+/// Returns the models that may produce the work. If the job routes among several models, returns all of them, because earlier
+/// work from any of them is as good as a new run.
 fn candidate_models(spec: &JobSpec, role: &RoleSpec) -> Value {
     match spec.models_of(Some(role)) {
         [] => json!(spec.default_model(Some(role))),

@@ -36,8 +36,8 @@ pub(crate) struct MergeInputs<'a> {
     pub(crate) proposed: &'a [u8],
 }
 
-/// Merges a proposal based on `base` with all later changes. `history` holds all versions of the artifact, oldest
-/// first.
+/// Merges a proposal that was made against the version `base` with all later changes to the artifact. `history` holds all
+/// versions of the artifact, oldest first.
 pub(crate) fn merge(
     history: &[Arc<ArtifactVersion>],
     base: Digest,
@@ -92,8 +92,8 @@ pub(crate) fn merge(
     }
 }
 
-/// Returns the number of versions after `base`, or `None` if the owner has since rewritten the artifact or never had
-/// that version.
+/// Returns the number of versions after `base`. Returns `None` if `base` was never a version of the artifact, or if the task
+/// that owns the artifact has since rewritten it.
 fn versions_behind(history: &[Arc<ArtifactVersion>], base: Digest) -> Option<usize> {
     let own = history.iter().rposition(|version| version.change.is_none());
     let present = &history[own.unwrap_or(0)..];
@@ -107,7 +107,7 @@ fn versions_behind(history: &[Arc<ArtifactVersion>], base: Digest) -> Option<usi
     (own.is_none() && is_first).then_some(present.len())
 }
 
-/// Returns the base and both sides of each field that both sides have changed.
+/// Returns `[base, newest, proposed]` for each field that both the newest version and the proposal have changed.
 fn changed_by_both(values: [&Value; 3]) -> Vec<[&Value; 3]> {
     match values {
         [base, newest, proposed] if base == newest || base == proposed => Vec::new(),
@@ -165,8 +165,8 @@ fn merge_values(base: Option<&Value>, sides: [Option<&Value>; 2], at: &str) -> R
     }
 }
 
-/// Whether `side` only adds entries to `base`. If neither side does, the list may be a tuple, which must not be merged
-/// by entry.
+/// Whether `side` only adds entries to `base`. If this is false for both sides of a merge, the list may be a tuple, which
+/// must not be merged entry by entry.
 fn only_adds(base: &[Value], side: &[Value]) -> bool {
     let mut entries = side.iter();
     base.iter().all(|kept| entries.any(|entry| entry == kept))

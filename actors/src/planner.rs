@@ -44,7 +44,7 @@ const PLAN_BYTES_MAX: usize = 256 * 1024;
 /// Returns the job's plan and its author if no model is needed to write it. Returns `None` if a model must plan, or if
 /// the plan that the spec refers to is missing.
 ///
-/// If the spec leaves the choice open, this uses the plan learned for similar jobs, or else the bundle's default.
+/// If the spec leaves the choice open, this uses the plan learned for similar jobs, falling back to the bundle's default.
 pub fn predefined_plan(
     spec: &JobSpec,
     roles: &Roles,
@@ -203,8 +203,8 @@ fn describe_roles(roles: &Roles) -> Vec<Value> {
     told.collect()
 }
 
-/// Describes, for the planner's prompt, the tools that a plan may call. Empty if the bundle has no tools, because its
-/// plan schema then has no calls.
+/// Describes the tools that a plan may call, for the planner's prompt. Empty if the bundle has no tools, because the plan
+/// schema for such a bundle does not allow tool calls.
 fn describe_tools(roles: &Roles) -> Vec<Value> {
     let has_calls = !roles.bundle().tools.is_empty();
     let told = roles

@@ -30,7 +30,7 @@ use crate::step_loop::StepAction;
 /// The prefix of [`ToolCall::call`] for a step that the program runs itself. The step's key follows.
 pub const PROGRAM_STEP_PREFIX: &str = "step:";
 
-/// The prefix of [`ToolCall::call`] for a tool call with a key. Without a key, the field is empty.
+/// The prefix of [`ToolCall::call`] for a tool call to which the program gave a key. For a call without a key, it is empty.
 pub const KEYED_CALL_PREFIX: &str = "key:";
 
 /// Maximum number of recorded model calls that a request is compared with, and of fruitless searches in a row. It equals
@@ -88,7 +88,7 @@ pub struct ReplayLog {
     pub open_calls: BTreeSet<ToolCallId>,
     /// The paths of the model calls made inside other steps, by sequence number.
     pub paths: BTreeMap<u32, String>,
-    /// The writes without effect that run again under new IDs.
+    /// Recorded writes that had no effect. They run again under new call IDs.
     pub retired: BTreeSet<ToolCallId>,
 }
 
@@ -121,8 +121,8 @@ pub enum ReplayDecision {
 pub struct Mismatch {
     /// The sequence number and blob digest of the recorded request to compare it with.
     pub expected: Option<(u32, Digest)>,
-    /// The tool of a recorded write that has not been replayed. If `None`, the mismatch is harmless, and the
-    /// request runs live when it is retried.
+    /// The tool name of a recorded write that has not been replayed yet. If `None`, the mismatch is harmless, and the request
+    /// runs live when it is retried.
     pub write: Option<String>,
 }
 
@@ -267,9 +267,9 @@ impl ProgramLoop {
             .collect()
     }
 
-    /// Skips the requests that a still-running program has already had answered, and returns their answers.
-    /// These are the calls with the digests in `calls`, all steps inside them, and the first `replies` other
-    /// model replies. If any of them is not recorded, changes nothing and returns `None`.
+    /// Skips the requests whose answers a still-running program has already received, and returns those answers. It skips the
+    /// calls whose digests are in `calls`, all steps nested in those calls, and the first `replies` of the remaining model
+    /// calls. If any of these is not recorded, changes nothing and returns `None`.
     pub fn skip_answered(&mut self, replies: usize, calls: &[Digest]) -> Option<Vec<RuntimeMessage>> {
         let mut counts = BTreeMap::<Digest, usize>::new();
         let mut seen = Vec::new();
@@ -309,8 +309,8 @@ impl ProgramLoop {
         Some(taken.map(|known| known.answer).collect())
     }
 
-    /// Returns the ID of a new call, which is the same in every attempt and epoch and on every node. Only the ID of an
-    /// unlabelled call depends on its position.
+    /// Returns the ID of a new call. The ID is the same in every attempt and epoch and on every node. It depends on the
+    /// call's position in the task only if the call has no label (`call.call` is empty).
     fn call_id(&self, call: &ToolCall, request: Digest) -> ToolCallId {
         if call.call.is_empty() {
             return ToolCallId::derive(self.next_step_id(), &call.tool, &canonical_json(&call.args));

@@ -348,8 +348,8 @@ impl WorkOrder {
         &self.tools
     }
 
-    /// Whether the first request asks for lessons. Otherwise they are requested only after a rejection, so that
-    /// accepted work spends no tokens on them.
+    /// Whether the first request asks the model for lessons. If not, lessons are requested only after a rejection, so that
+    /// work that is accepted at once spends no tokens on them.
     fn requests_lessons_upfront(&self) -> bool {
         let role = &self.role.spec;
         let mut templates = role.user.iter().chain([&role.system]);

@@ -71,13 +71,13 @@ pub struct CriticTask {
     pub round: u32,
     /// The work's inputs: an item, or the outputs of other tasks.
     pub inputs: (Option<Arc<MapItem>>, Vec<Digest>),
-    /// The documents that the job's tasks have covered, used if the work is not about a single document.
+    /// Which documents the job's tasks have read. Used if the work under review is not about a single document.
     pub covered: StoredCoverage,
     /// The task's copy of the job's workspace, if any.
     pub copy: TaskCopy,
     /// Whether a model reviews the work once the checks have passed.
     pub wants_opinion: bool,
-    /// The signals that the critic is shown.
+    /// The receipt that lists the signals shown to the critic.
     pub receipt: Option<Receipt>,
     /// The outcome of the step in which an SDK worker scored this work.
     pub worker_check: Option<Digest>,
@@ -330,8 +330,8 @@ impl CriticBehavior {
         Ok(verdict)
     }
 
-    /// Judges work that contains no quotation for the `quotes` check to verify. It may be rejected for
-    /// dropping its evidence if an earlier round failed that check, and otherwise passes with a warning.
+    /// Decides the `quotes` check for work that contains no quotation. If an earlier round failed that check, the work may be
+    /// rejected for dropping its evidence. Otherwise it passes with a warning.
     fn judge_unquoted(&self, author: &ReadyRole, body: &Blob) -> CheckVerdict {
         let mut earlier = self.task.earlier_reasons.iter();
         if earlier.any(|reason| *reason == ReasonCode::QuoteNotFound)

@@ -24,7 +24,7 @@ use anthill_text::line::shorten;
 /// The number of times that a call may return the same result before it counts as fruitless.
 pub const SAME_RESULTS_MAX: u32 = 2;
 
-/// The highest fruitless count that does not end the attempt.
+/// Maximum number of repeated calls that may count as fruitless. One more ends the attempt as stalled.
 pub const FRUITLESS_MAX: usize = 1;
 
 /// The number of times that one answer may be rejected for the same reasons.

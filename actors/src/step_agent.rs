@@ -131,7 +131,6 @@ impl AgentPorts {
 /// Delivers an agent's reports to its lead. Fails if the lead has stopped.
 pub type ReportSink = Arc<dyn Fn(AgentReport) -> Result<(), MailboxError> + Send + Sync>;
 
-/// The arguments for starting an agent.
 pub struct AgentArguments {
     pub key: AgentKey,
     pub job_id: JobId,
@@ -163,8 +162,8 @@ pub struct AgentArguments {
 
 /// The role-specific part of an agent: it prepares the work and turns an answer into a result.
 pub trait Behavior: Send + Sync {
-    /// Returns a future that waits for an SDK worker, if one runs the task. It is awaited before the agent acquires its
-    /// slot, so the task holds none meanwhile.
+    /// If an SDK worker runs the task, returns a future that waits for one. The agent awaits this before it acquires its
+    /// slot, so the task holds no slot while it waits.
     fn wait_for_worker<'a>(
         &'a self,
         _ports: &'a AgentPorts,
@@ -211,7 +210,7 @@ pub trait Behavior: Send + Sync {
         None
     }
 
-    /// Whether the agent makes a call on behalf of a model in a child job.
+    /// Whether this agent only relays a tool call on behalf of an agent in a child job.
     fn is_relay(&self) -> bool {
         false
     }

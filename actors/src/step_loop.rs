@@ -65,7 +65,7 @@ pub enum ConversationTurn {
     /// The model's summary, which replaces the preceding turns. If it is empty, summarizing failed and nothing is
     /// replaced.
     Summary(String),
-    /// A write that took effect before a summary.
+    /// A write that took effect in the turns that a `Summary` replaced.
     EarlierWrite(Arc<ToolCall>),
     /// The conversation exceeded its limit. A new one starts here, with a first message that recaps the preceding
     /// turns.

@@ -29,7 +29,7 @@ use super::pages::ReceiptPages;
 use super::persistence::{self, StoredKnowledge};
 use super::{KnowledgeHandle, KnowledgeMessage, KnowledgeState};
 
-/// The number of facts that a running actor merges per message, so that runs are served in between.
+/// Number of archived facts that a running actor merges per message. The limit lets it serve agents' requests in between.
 const CHUNK_FACTS: usize = 500;
 
 /// A fact, and its signature if it has one.
@@ -209,7 +209,7 @@ impl KnowledgeState {
         self.persist_and_replicate(&received.written);
     }
 
-    /// Queues the facts that no other node will archive: this node's own and imported ones.
+    /// Queues this node's own facts and imported facts for the archive, because no other node will archive them.
     pub(super) fn archive_new(&mut self, facts: &[Fact]) {
         if self.arguments.archive.is_none() {
             return;
@@ -265,7 +265,7 @@ impl KnowledgeState {
         }
     }
 
-    /// Returns whether an archive write has failed, leaving memory ahead of a store that still works.
+    /// Whether an archive write has failed. If so, memory is ahead of the node's store, although that store still works.
     pub(super) fn must_restart(&self) -> bool {
         self.arguments.archive.is_some() && self.write_error == Some(KnowledgeError::Away)
     }

@@ -4,7 +4,7 @@
 
 use super::{KnowledgeState, embeddings};
 
-/// Limits the startup delay to a few seconds. Background batches embed the rest.
+/// Maximum number of texts embedded at startup, which limits the delay to a few seconds. Background batches embed the rest.
 const TEXTS_MAX: usize = 32_768;
 
 impl KnowledgeState {

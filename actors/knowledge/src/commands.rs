@@ -44,7 +44,7 @@ pub struct ExposedRun {
 #[derive(Debug, Clone, PartialEq)]
 pub struct RevokeReport {
     pub revoked: RevocationResult,
-    /// The runs on this node that were shown a revoked signal, limited by receipt retention.
+    /// The runs on this node that were shown a revoked signal. Omits runs whose receipts have been deleted.
     pub exposed: Vec<ExposedRun>,
 }
 
@@ -52,7 +52,7 @@ pub struct RevokeReport {
 pub struct KnowledgeReport {
     /// The facts and the state derived from them.
     pub base: KnowledgeBase,
-    /// The node's number, or 0 if it has not written anything.
+    /// The node's numeric ID, or 0 if the node has not written anything.
     pub node: u64,
     /// The breakers of this node's guards, by tenant and signal. Guards that have never blocked are absent.
     pub breakers: BTreeMap<(u128, SignalId), Breaker>,
@@ -283,8 +283,8 @@ impl KnowledgeHandle {
         self.fleet.replication.send_replace(Some(exchange));
     }
 
-    /// Subscribes to the card that describes this node to its peers. The card changes when a tenant is added,
-    /// and has no node number until replication has started.
+    /// Subscribes to the `PeerCard` that describes this node to its peers. The card changes when a tenant is added. It lacks
+    /// the node's ID until replication has started.
     pub fn subscribe_card(&self) -> watch::Receiver<PeerCard> {
         self.fleet.card.subscribe()
     }

@@ -35,7 +35,6 @@ const TEXT_BYTES_MAX: usize = 1536;
 /// The timeout for embedding a batch of signals.
 const BATCH_DEADLINE: Duration = Duration::from_mins(1);
 
-/// Maximum number of signals in a batch.
 const BATCH_MAX: usize = 64;
 
 /// Embeds a task's text. Returns `None` if the embedder fails or times out, or if the agent cannot read text lessons.
@@ -109,7 +108,6 @@ impl EmbeddingProgress {
     }
 }
 
-/// The parts of the actor's state that embedding needs.
 pub(super) struct EmbeddingContext<'a> {
     pub(super) base: &'a mut KnowledgeBase,
     pub(super) batch: &'a mut WriteBatch,

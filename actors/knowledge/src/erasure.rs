@@ -33,7 +33,7 @@ impl KnowledgeHandle {
         result.await.map_err(|_| KnowledgeError::Away)
     }
 
-    /// Returns the jobs from which a lesson or task text is stored.
+    /// Returns the jobs that contributed a stored lesson or a stored task text.
     pub async fn source_jobs(&self) -> Result<BTreeSet<JobId>, KnowledgeError> {
         self.with_base(|base, _| (base.source_jobs(), Vec::new())).await
     }
@@ -54,7 +54,7 @@ impl KnowledgeHandle {
             .await
     }
 
-    /// Evicts the lessons that another node still links to a task of the selected jobs.
+    /// Evicts the lessons that are still linked to a task of the selected jobs, where the link was stored by another node.
     pub async fn erase_orphaned_tasks(&self, teachers: ErasureFilter) -> Result<(), KnowledgeError> {
         self.with_base(move |base, now| ((), base.erase_orphaned_tasks(&teachers, now)))
             .await
@@ -65,12 +65,12 @@ impl KnowledgeHandle {
         self.call(|reply| KnowledgeMessage::GetErased { reply }).await
     }
 
-    /// Returns the markers of task erasures on this node and its peers, once the removal of those tasks is durable.
+    /// Returns the markers that record task erasures on this node and its peers. Waits until those erasures are durable.
     pub async fn task_erasures(&self) -> Result<TaskErasureMarkers, KnowledgeError> {
         self.with_base(|base, _| (base.task_erasures(), Vec::new())).await
     }
 
-    /// Returns the job IDs of the external agents' recalls for which this node has a receipt or a lesson.
+    /// Returns the job ID of each recall by an external agent, if this node stores a receipt or a lesson from that recall.
     pub async fn external_recall_jobs(
         &self,
         tenant: Option<&TenantId>,
@@ -94,7 +94,7 @@ impl KnowledgeHandle {
         Ok(recalls)
     }
 
-    /// Removes erased signals from this node's receipts, and deletes the receipts that `work` covers. In the
+    /// Removes erased signals from this node's receipts, and deletes the receipts that match the filter `work`. In the
     /// archive, receipts that contain erased signals are deleted instead of edited.
     pub async fn scrub_receipts(&self, work: Option<&ErasureFilter>) -> Result<(), KnowledgeError> {
         let erased = self.erased_signals().await?;

@@ -114,7 +114,8 @@ impl KnowledgeHandle {
         .await
     }
 
-    /// Handles a call on a receipt that this node or its cluster has stored. Returns when its effect is durable.
+    /// Handles an external agent's request about a receipt stored by this node or its cluster. Returns once the effect is
+    /// durable.
     pub async fn handle_receipt_call(&self, call: ReceiptCall) -> Result<ReceiptResult, KnowledgeError> {
         let is_visible = |found: &LoadedReceipt| {
             call.tenant
@@ -171,7 +172,7 @@ impl KnowledgeHandle {
         self.archive.is_some()
     }
 
-    /// Returns the number of this node, which its receipts carry.
+    /// Returns this node's numeric ID, which is recorded in the receipts that it issues.
     pub fn node(&self) -> u64 {
         self.fleet.node.load(Ordering::Relaxed)
     }

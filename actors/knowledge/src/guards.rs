@@ -33,11 +33,10 @@ use crate::metrics;
 /// Maximum number of tenants whose guards are loaded.
 const TENANTS_MAX: usize = 1024;
 
-/// Maximum number of persisted breakers.
 const BREAKERS_MAX: usize = 65_536;
 
-/// Maximum number of outages waiting for the knowledge actor. A dropped one is detected again, because its tool still
-/// does not respond.
+/// Maximum number of outages waiting for the knowledge actor. An outage beyond the limit is dropped, and is detected again
+/// later because the tool still does not respond.
 const OUTAGES_MAX: usize = 256;
 
 /// The active guards of a node, shared by the executor and the knowledge actor.
@@ -249,9 +248,9 @@ impl GuardRegistry {
         }
     }
 
-    /// Registers a tenant whose run is about to start. Returns `true` if its guards have not been published
-    /// yet and must be now: guards learned elsewhere apply from the first call, even if this node has learned
-    /// nothing for the tenant.
+    /// Registers a tenant whose agent is about to start. Returns `true` if the tenant's guards have not been published yet,
+    /// in which case the caller must publish them now. This is needed because guards learned on other nodes apply from the
+    /// first tool call, even if this node has learned nothing for the tenant.
     pub fn register_tenant(&self, tenant: u128) -> bool {
         if self.guard_book(tenant).is_some() {
             return false;
@@ -380,8 +379,8 @@ impl GuardRegistry {
         self.is_dirty.store(true, Ordering::Release);
     }
 
-    /// Returns the monotonic time as Unix milliseconds. Cool-downs must ignore wall clock jumps, but also outlast the
-    /// process.
+    /// Returns the current time in Unix milliseconds, measured with the monotonic clock. Guard cool-downs need this because
+    /// they must ignore wall clock jumps and must also remain valid after a restart.
     fn now(&self) -> u64 {
         let elapsed = u64::try_from(self.clock.mono().as_millis()).unwrap_or(u64::MAX);
         self.epoch.saturating_add(elapsed)

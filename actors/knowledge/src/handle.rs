@@ -26,8 +26,8 @@ use super::{KnowledgeActor, KnowledgeArguments, KnowledgeMessage, embeddings};
 /// The timeout for a call to the knowledge actor.
 pub(super) const CALL_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Maximum number of queued peer messages. They have a separate mailbox, so that a flooding peer is throttled and
-/// delays no run. Dropped facts are requested again.
+/// Maximum number of queued peer messages. Peers have a separate mailbox, so that a peer that floods the node is throttled
+/// without delaying any agent. The facts in a dropped message are requested again.
 const PEER_MESSAGES_MAX: usize = 256;
 
 /// Maximum number of reports buffered for a reader of [`KnowledgeHandle::subscribe_ended_runs`].

@@ -205,8 +205,8 @@ struct KnowledgeState {
     incarnation: u32,
     batch: WriteBatch,
     archive_queue: ArchiveQueue,
-    /// Keys of stored rows whose facts were not loaded. They are deleted with the next removal rather than at startup,
-    /// so that a single start with a wrong clock loses nothing.
+    /// Keys of stored rows whose facts were not loaded. These rows are deleted the next time that facts are removed, rather
+    /// than at startup, so that a single start with a wrong clock loses nothing.
     unloaded: BTreeSet<Vec<u8>>,
     /// The stored circuit breakers, by tenant and guard.
     breakers: BTreeMap<(u128, SignalId), Breaker>,
@@ -736,8 +736,8 @@ impl KnowledgeState {
         self.schedule_round();
     }
 
-    /// Passes an input to the replicator. Does nothing after a failed write, or peers would receive facts
-    /// that this node will lose.
+    /// Passes an input to the replicator. Does nothing after a failed write, because peers would otherwise receive facts that
+    /// this node will lose.
     fn on_gossip(&mut self, input: GossipInput) {
         let now = self.now();
         let is_round = matches!(input, GossipInput::Round);
@@ -772,7 +772,6 @@ impl KnowledgeState {
         });
     }
 
-    /// Publishes the active guards to the executor.
     fn publish_guards(&self) {
         if let Some(service) = &self.arguments.guards {
             service.refresh(&self.base, self.now());

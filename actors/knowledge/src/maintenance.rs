@@ -20,7 +20,6 @@ pub(super) const STATS_SHARE: u128 = 100;
 /// Surveys may use at most `1 / SURVEY_SHARE` of one core.
 pub(super) const SURVEY_SHARE: u128 = 20;
 
-/// The current tick, and the ticks at which expensive work is next due.
 #[derive(Default)]
 pub(super) struct MaintenanceSchedule {
     now: u64,
@@ -28,8 +27,8 @@ pub(super) struct MaintenanceSchedule {
     survey_due: u64,
 }
 
-/// A survey's findings and the statistics for the metrics, each with its duration. There are no findings if the survey
-/// panicked.
+/// The result of a survey (a scan of all facts): its findings, the statistics for the metrics, and the time that each took.
+/// There are no findings if the survey panicked.
 #[derive(Default)]
 pub(super) struct SurveyResult {
     findings: Option<ScanFindings>,

@@ -123,7 +123,6 @@ impl OpenReceipts {
     }
 }
 
-/// Removes and returns the oldest receipts while `is_over(count, oldest_time)` is true.
 fn drop_oldest(
     holder: HolderHash,
     open: &mut BTreeSet<OpenEntry>,

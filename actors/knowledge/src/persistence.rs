@@ -44,7 +44,7 @@ const SNAPSHOT_KEY: &[u8] = &[0xff, b'j'];
 /// Key prefix of a record of the undo log; the encoded [`RecordKey`] follows.
 const RECORD_KEY: &[u8] = &[0xff, b'u'];
 
-/// Key prefix of a [`CopyReader`] in format 1; the job's ID follows.
+/// Key prefix of a [`CopyReader`], which only storage format 1 wrote. The job's ID follows.
 const READER_KEY: &[u8] = &[0xff, b'h'];
 
 /// Key prefix of a full copy of the knowledge in format 1.
@@ -74,7 +74,7 @@ struct BreakerRow {
 pub(super) struct NodeRow {
     /// The node's number, which is part of the origin of every fact that it writes.
     pub(super) node: u64,
-    /// The incarnation in which the node's origins started.
+    /// The initial incarnation (`Stamp::inc`) of the fact streams that this node writes.
     pub(super) inc: u32,
     /// The latest sequence number of each fact stream.
     pub(super) versions: VersionVector,
@@ -158,12 +158,12 @@ pub(super) struct RunContribution {
     pub(super) at: Option<Timestamp>,
 }
 
-/// A verdict in a run's conclusion. Of two verdicts, the greater one wins.
+/// A person's verdict, as stored in a run's conclusion. If a run has two verdicts, the greater one according to `Ord` wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct StoredVerdict {
     pub(super) is_of_task: bool,
-    /// The verdict's time. End users' verdicts are numbered from 0 instead, so that any other verdict overrides them on
-    /// every node.
+    /// The time of the verdict. For an end user's verdict this is a counter that starts at 0, so that a verdict from any
+    /// other source overrides it on every node.
     pub(super) at: u64,
     pub(super) node: u64,
     /// A hash that detects a repeated verdict without storing its text.
@@ -200,7 +200,7 @@ impl ConclusionRow {
         }
     }
 
-    /// Reconstructs the report for which the run was credited, without its proposals.
+    /// Reconstructs the `RunReport` that was used to credit the run. The report's proposals are left empty.
     pub(super) fn credited_report(&self, mut receipt: Receipt) -> RunReport {
         if let Some(used) = &self.used {
             receipt.credit_only(used);
@@ -249,7 +249,7 @@ pub(super) struct StoredKnowledge {
 pub(super) struct StoredSnapshots {
     pub(super) snapshots: BTreeMap<JobId, KnowledgeSnapshot>,
     pub(super) records: Vec<(RecordKey, PreviousValue)>,
-    /// Format 1: the jobs that read a copy.
+    /// Storage format 1 only: the jobs whose snapshot is one of `copies`.
     pub(super) copy_readers: BTreeMap<JobId, CopyReader>,
     /// Format 1: the compressed copies, by their hash.
     pub(super) copies: BTreeMap<Digest, Vec<u8>>,
@@ -289,8 +289,8 @@ pub(super) struct CopyReader {
 }
 
 impl StoredKnowledge {
-    /// Loads the whole store. Short tenant numbers from older releases are expanded using the tenants in the stored
-    /// receipts. Snapshot copies from those releases are dropped, and their jobs continue with current knowledge.
+    /// Loads the whole store. Older releases stored short tenant IDs, which are expanded using the tenants in the stored
+    /// receipts. Their full-copy snapshots are dropped, and the affected jobs continue with current knowledge.
     pub(super) async fn load(store: &dyn KnowledgeStore) -> Result<Self, KnowledgeError> {
         let rows = store.load_facts().await?;
         rows.iter().try_for_each(check_not_newer)?;

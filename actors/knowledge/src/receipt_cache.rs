@@ -8,8 +8,8 @@ use anthill_contracts::knowledge::signal::Receipt;
 use super::KnowledgeHandle;
 use super::persistence::ConclusionRow;
 
-/// The capacity of the cache. It exceeds the mailbox's capacity, so an entry is not evicted while a store
-/// lookup that started before it is still queued.
+/// The capacity of the cache. It exceeds the mailbox's capacity so that an entry cannot be evicted while the result of an
+/// older store lookup is still waiting in the mailbox.
 const RECENT_MAX: usize = 4 * KnowledgeHandle::WAITING_MAX;
 
 /// Recent receipts, each with whether its run has concluded.

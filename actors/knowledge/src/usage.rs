@@ -1,4 +1,4 @@
-//! Usage of lessons: the cost of work, the origin of a job's lessons, and a feed of finished runs.
+//! Reports on how lessons are used: cost counters, where a job's lessons came from, and a feed of finished runs.
 
 use std::collections::BTreeSet;
 

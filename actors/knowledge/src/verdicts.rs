@@ -52,12 +52,12 @@ pub struct JudgedRun {
 pub(super) struct StoredRun {
     pub(super) receipt: Receipt,
     pub(super) conclusion: Option<ConclusionRow>,
-    /// A verdict stored in format 3 or older. Those formats credited it under a separate receipt, in addition
-    /// to the run's outcome.
+    /// The run's verdict, if it was stored in format 3 or older. Those formats credited a verdict under a separate receipt,
+    /// in addition to the run's outcome.
     pub(super) added_verdict: Option<Box<Self>>,
 }
 
-/// The runs that other nodes have judged, and that this node may have credited.
+/// Runs for which another node has recorded a verdict. This node may have credited them, and must then retract that credit.
 #[derive(Default)]
 pub(super) struct OverruledRuns {
     pub(super) runs: BTreeSet<ReceiptId>,
@@ -71,7 +71,7 @@ pub(super) enum VerdictMessage {
         teaching: VerdictContext,
         reply: Reply<JudgedRun>,
     },
-    /// Returns the task's winning conclusion in the cluster, if its verdict rejects the result.
+    /// Returns the conclusion that takes precedence across the cluster for this task, if its verdict rejects the result.
     Rejection {
         tenant: TenantId,
         task_id: TaskId,
@@ -293,7 +293,7 @@ impl KnowledgeState {
         })
     }
 
-    /// Returns the winning verdict among the revisions that the cluster's nodes have published.
+    /// Returns the verdict that takes precedence among those that the cluster's nodes have published for this receipt's run.
     pub(super) fn cluster_verdict(&self, receipt: &Receipt) -> Option<StoredVerdict> {
         self.winning_revision(&receipt.tenant, receipt.receipt_id)?
             .verdict
@@ -306,8 +306,8 @@ impl KnowledgeState {
             .max_by_key(|row| row.verdict)
     }
 
-    /// Handles a fact that revises a run. Another node's revision queues the run for retraction. This node's own
-    /// revision is stored, because after a crash it may exist only in the archive.
+    /// Handles a fact that revises a run's conclusion. If another node wrote the fact, queues the run for retraction. If this
+    /// node wrote it, stores the revision, because after a crash the revision may exist only in the archive.
     pub(super) fn track_revision(&mut self, fact: &Fact) {
         if let Fact::Other { origin, other, .. } = fact
             && let Some(id) = revised_run(other)

@@ -44,7 +44,6 @@ pub struct CandidateObjects {
     pub bytes_scanned: u64,
 }
 
-/// The start or end of a reasoning section.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ReasoningMarker {
     Begin,
@@ -75,8 +74,8 @@ pub fn objects(text: &str) -> CandidateObjects {
     scan_objects(text).0
 }
 
-/// Like [`objects`], but also returns the number of trailing objects that form a list, being separated only
-/// by whitespace and commas.
+/// Like [`objects`], but also returns how many objects at the end form a list. Objects form a list if only whitespace and
+/// commas separate them.
 pub(super) fn scan_objects(text: &str) -> (CandidateObjects, usize) {
     let mut search = ObjectScanner::default();
     let bytes = text.as_bytes();
@@ -258,8 +257,8 @@ fn marker_at(text: &str) -> Option<(ReasoningMarker, usize)> {
     is_name.then_some((marker, length))
 }
 
-/// Parses a marker between `<|` and `|>`: either a channel, or a reasoning name, which is an end marker if it starts
-/// with `/` or contains `end`.
+/// Parses a marker between `<|` and `|>`. It is either `channel` or a name for reasoning, such as `think`. Such a name marks
+/// the end of reasoning if it starts with `/` or contains `end`.
 fn special_token_marker(rest: &str) -> Option<(ReasoningMarker, usize)> {
     let (name, behind) = rest.split_once("|>")?;
     let length = name.len() + 2;

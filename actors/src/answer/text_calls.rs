@@ -114,8 +114,9 @@ pub(crate) fn violation_to_failure(violation: &Violation) -> Option<AgentFailure
     })
 }
 
-/// Returns the tool that a reply tries to call. A call counts if a template marker introduces it, if it is the whole
-/// reply, if it ends a reply that announces it, or if it is on separate lines and is not merely being discussed.
+/// Returns the tool that a reply tries to call in its text. Text counts as a call in four cases: a chat template's marker
+/// introduces it; it is the whole reply; the reply announces it and ends with it; or it is on its own lines and is not merely
+/// being discussed.
 pub fn find_called_tool<'a>(text: &str, tools: &'a [ToolSpec]) -> Option<&'a str> {
     // Reasoning never starts with a call, so if the text does, ignore any marker that ends reasoning.
     let starts_with_call = call_at(text.trim_start(), tools, &|| true).0.is_some();
@@ -214,7 +215,7 @@ fn call_at<'a>(
     (None, text.ceil_char_boundary(1))
 }
 
-/// Returns the tool and the length of a paragraph that starts like a call but is not valid JSON.
+/// If `text` starts like a JSON tool call but is malformed, returns the tool's name and the length of that paragraph.
 fn malformed_call<'a>(text: &str, tools: &'a [ToolSpec]) -> Option<(&'a str, usize)> {
     let mut strings = text[..text.floor_char_boundary(200)]
         .split('"')
@@ -262,8 +263,8 @@ fn called_tool<'a>(value: &Value, tools: &'a [ToolSpec]) -> Option<&'a str> {
     tools.iter().find(is_call).map(|tool| tool.name.as_str())
 }
 
-/// Returns the tool whose arguments match a bare JSON object. An answer may have the same fields, so the call must also
-/// be announced, except for `delegate`, whose arguments are distinctive.
+/// Returns the tool whose parameters match a bare JSON object. Because an answer may have the same fields, the preceding text
+/// must also announce the call. `delegate` is exempt, because its arguments are distinctive.
 fn announced_tool<'a>(object: &str, before: &str, tools: &'a [ToolSpec]) -> Option<&'a str> {
     let value: Value = serde_json::from_str(Some(object).filter(|text| text.ends_with('}'))?).ok()?;
     let has_several = value.as_object()?.len() > 1;

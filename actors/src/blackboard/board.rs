@@ -122,7 +122,7 @@ impl BlackboardState {
         Ok(true)
     }
 
-    /// Returns the journaled versions of an artifact, oldest first. Each references the content of its predecessor.
+    /// Returns the journaled versions of an artifact, oldest first.
     pub fn history(&self, artifact_id: ArtifactId) -> &[Arc<ArtifactVersion>] {
         self.chains
             .get(&artifact_id)

@@ -43,7 +43,7 @@ impl ArtifactText<'_> {
         )
     }
 
-    /// Whether an edit has already been applied: the text contains `new`, and contains `old` at most as part
+    /// Whether an edit has already been applied: the text contains `new`, and `old` is empty, absent from the text, or part
     /// of `new`.
     pub fn has_edit(&self, old: &str, new: &str) -> bool {
         self.text.contains(new) && (old.is_empty() || !self.text.contains(old) || new.contains(old))

@@ -61,8 +61,8 @@ impl ToolResultCache {
     }
 }
 
-/// Returns the cache key of a call, or `None` unless it calls a pure bundle tool. Also normalizes the arguments in
-/// place, because one run serves all equivalent calls.
+/// Returns the cache key of a call, or `None` if the tool is not a pure bundle tool. Also normalizes the arguments in place,
+/// because one execution of the tool serves all equivalent calls.
 pub(super) fn cache_key(context: &ToolContext, call: &mut ToolCall) -> Option<Digest> {
     let tool = context.own.tools.get(&call.tool)?;
     let address = (tool.effect == EffectClass::Pure).then(|| tool.address(&call.tool, &context.own.files))?;

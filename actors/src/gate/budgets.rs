@@ -195,8 +195,9 @@ impl TenantBudgets {
         })
     }
 
-    /// Whether a job that was paused by a budget would pause again: the limit is unchanged, and either the period is
-    /// not over or the call can never fit. Each futile resume would count against the job's agent limit.
+    /// Whether a job that was paused by a budget would pause again if resumed. True if the limit is unchanged, and either the
+    /// budget period is not over or the call can never fit. This matters because each futile resume counts against the job's
+    /// agent limit.
     pub fn would_pause_again(&self, job: &JobRow) -> bool {
         let Some(Blocker::Budget(met)) = job.obstacle.as_deref() else {
             return false;

@@ -28,8 +28,8 @@ const CACHE_TIME_MIN: Duration = Duration::from_secs(1);
 /// The assumed maximum rate at which a tenant's jobs grow.
 const BYTES_PER_MS_MAX: u64 = 16 * 1024;
 
-/// Cache time of a usage reading, in milliseconds per job that it covers: for user reports here, and for
-/// quota checks below. Checks cache longer, because every node runs them for all busy tenants.
+/// How long a usage reading is cached, in milliseconds per job of the tenant. This constant is for user reports, and
+/// `CHECK_MS_PER_JOB` is for quota checks. Checks cache longer, because every node runs them for all busy tenants.
 const REPORT_MS_PER_JOB: u64 = 1;
 const CHECK_MS_PER_JOB: u64 = 50;
 
@@ -43,8 +43,8 @@ struct UsageReading {
 }
 
 impl UsageReading {
-    /// Returns how long the reading may be cached: `ms_per_job` for each job, or less if the quota could be reached
-    /// sooner, but at least [`CACHE_TIME_MIN`].
+    /// Returns how long the reading may be cached. This is `ms_per_job` for each job, reduced if the tenant could reach its
+    /// quota sooner. The result is at least [`CACHE_TIME_MIN`].
     fn lifetime(self, quota: Option<u64>, ms_per_job: u64) -> Duration {
         let room = quota.unwrap_or(u64::MAX).saturating_sub(self.bytes);
         Duration::from_millis((self.jobs * ms_per_job).min(room / BYTES_PER_MS_MAX)).max(CACHE_TIME_MIN)

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use super::{CallOrigin, Callee};
 use crate::metrics;
 
-/// Holds by the tenant that they are restricted to, if any, so that a check skips other tenants' holds.
+/// Holds grouped by tenant, so that a check can skip other tenants' holds. The key `None` has the holds for all tenants.
 type HoldsByTenant = BTreeMap<Option<TenantId>, Vec<ActiveHold>>;
 
 /// The active holds on a node.
@@ -46,8 +46,8 @@ impl HoldRegistry {
         found.map_or(Ok(()), |hold| Err(Box::new(hold_blocker(&hold))))
     }
 
-    /// Runs `doing` until it completes or is killed. With a `callee`, `doing` is a new call, which any
-    /// matching hold blocks. Without one, it is part of a running agent, which only a kill stops.
+    /// Runs `doing` until it completes or an operator kills it. If `callee` is set, `doing` is a new call, and any matching
+    /// hold prevents it from starting. Otherwise `doing` is part of a running agent, and only a kill stops it.
     pub async fn run_unless_killed<T>(
         &self,
         origin: &CallOrigin,
@@ -83,7 +83,7 @@ impl HoldRegistry {
         }
     }
 
-    /// Awaits `waiting`, such as a slot for an agent or call, and fails as soon as a hold blocks that work.
+    /// Awaits `waiting`, which typically acquires a slot. Fails as soon as a hold blocks the agent or its call of `callee`.
     pub async fn wait_unless_held<T>(
         &self,
         origin: &CallOrigin,
@@ -105,8 +105,8 @@ impl HoldRegistry {
         }
     }
 
-    /// Whether a held job would pause again, because a hold covers the whole job or the hold that stopped it is still
-    /// active.
+    /// Whether a job that a hold paused would pause again if resumed. True if a hold covers the whole job, or if the hold
+    /// that stopped the job is still active.
     pub fn would_pause_again(&self, job: &JobRow) -> bool {
         job.reason == Some(ReasonCode::Held) && self.blocking_hold(job).is_some()
     }
@@ -145,7 +145,7 @@ impl HoldRegistry {
         self.hold_set.send_replace(());
     }
 
-    /// Kills the in-flight work that `hold` covers. The hold must already be active, and from now on also stops running
+    /// Kills the in-flight work that `hold` covers. The hold must already be active. From now on it also stops running
     /// agents.
     pub fn kill(&self, hold: &Hold) {
         for held in self.write().get_mut(&hold.tenant).into_iter().flatten() {

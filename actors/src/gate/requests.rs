@@ -26,7 +26,6 @@ use super::{CallOrigin, Callee, GateParts};
 /// The priority of a retry, which goes ahead of its tenant's first tries.
 const RETRY_PRIORITY: u8 = 0;
 
-/// The admission state of one model request.
 pub(super) struct RequestAdmission {
     parts: Arc<GateParts>,
     origin: Arc<CallOrigin>,
@@ -64,7 +63,7 @@ impl RequestAdmission {
         self.in_flight.set_phase(RequestPhase::AwaitingProvider);
     }
 
-    /// Completes when a hold blocks the request. The slot that it is waiting for is then never granted.
+    /// Completes when a hold blocks the request. After that, the request never gets the slot that it is waiting for.
     pub(super) async fn wait_until_blocked(&self) -> Box<Blocker> {
         self.blocker.wait().await.clone()
     }
@@ -153,7 +152,7 @@ impl RequestScheduler for RequestAdmission {
         self.reserved.get().map(|reserved| reserved.tokens_out)
     }
 
-    /// Requests wait for an outage to end, because a job that pauses for an outage must be resumed manually.
+    /// Always true: requests wait for an outage to end, because a job that pauses for an outage must be resumed manually.
     fn are_patient(&self) -> bool {
         true
     }

@@ -26,8 +26,8 @@ use tokio::sync::oneshot;
 use super::{CallOrigin, Callee};
 use crate::metrics;
 
-/// One spare slot exists per this many agent or bundle tool slots. These slots may be held for hours, so the
-/// spares are for tenants that hold none.
+/// The agent pool and the bundle tool pool get one spare slot for every this many regular slots. Spares are reserved for
+/// tenants that hold no slot, because regular slots may be held for hours.
 const SLOTS_PER_SPARE: usize = 16;
 
 /// Limits on concurrent agents and calls.
@@ -278,7 +278,7 @@ impl SlotScheduler {
         waits.collect()
     }
 
-    /// Returns each tenant's longest current wait caused only by a lack of agent slots. Omits tenants that
+    /// Returns each tenant's longest current wait, counting only waits caused by a lack of agent slots. Omits tenants that
     /// wait because another tenant holds more than its share.
     pub fn longest_waits(&self) -> BTreeMap<TenantId, Duration> {
         self.agents.with_queue(|queue, now| queue.longest_waits(now))
@@ -382,8 +382,8 @@ impl Drop for SlotPermit {
     }
 }
 
-/// Charges the time for which a request holds a provider slot to its tenant in the model's queue. Counting requests
-/// would be unfair, because one tenant's may take much longer than another's.
+/// Measures how long a request holds a provider slot, and charges that time to the request's tenant in the model's queue.
+/// Counting requests instead would be unfair, because one tenant's requests may take much longer than another's.
 pub(super) struct ProviderTimeCharge {
     model_queue: Arc<SlotPool>,
     tenant: TenantId,

@@ -21,7 +21,7 @@ use tokio::sync::{Notify, oneshot};
 use crate::inbox::{Listener, TaskInbox};
 use crate::metrics;
 
-/// Time for which a task is reserved for the worker that holds its handler.
+/// How long a task stays reserved for the SDK worker that may still be running the task's handler.
 const RESERVATION_TIME: Duration = Duration::from_secs(2);
 
 /// A task's requirements for its worker.
@@ -32,7 +32,7 @@ pub struct Demand {
     pub role: String,
     /// The required worker version, or `None` for any.
     pub version: Option<String>,
-    /// The task's ID, while it is reserved for the worker that holds it.
+    /// The task's ID, if the task is currently reserved for the SDK worker that may still be running its handler.
     #[serde(default)]
     pub reserved: Option<TaskId>,
 }
@@ -211,7 +211,7 @@ impl WorkerQueues {
         }
     }
 
-    /// Wakes a poll for a task that is waiting on another node.
+    /// Wakes an SDK worker's long poll on this node, because a matching task is waiting on another node.
     pub fn wake(&self, demand: &Demand) {
         self.lock().wake(demand);
     }

@@ -61,8 +61,8 @@ impl Listener {
         }
     }
 
-    /// Creates a listener that merges a program's output lines with its model endpoint calls. With `text`, the program
-    /// runs as a text filter on that input.
+    /// Creates a listener that merges a program's output lines with its model endpoint calls. If `text` is set, the program
+    /// runs as a plain text filter with `text` as its input.
     pub(crate) fn for_program(
         mut process: Box<dyn Process>,
         text: Option<String>,

@@ -23,8 +23,8 @@ const DENSITY_MAX: u64 = 2;
 /// Typical length of an answer, if the output limit allows it.
 const ANSWER_TOKENS: u64 = 500;
 
-/// Token overhead of a table row. `CELL_TOKENS` is the size of a cell or chosen value, and `FIELD_TOKENS`
-/// that of any other output field.
+/// Token overhead of a table row. `CELL_TOKENS` is the size of a cell or of a value chosen from a list. `FIELD_TOKENS` is the
+/// size of any other output field.
 const ROW_TOKENS: u64 = 40;
 const CELL_TOKENS: u64 = 10;
 const FIELD_TOKENS: u64 = 40;

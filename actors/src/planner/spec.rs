@@ -182,7 +182,7 @@ pub fn roles_using_models<'a>(spec: &JobSpec, roles: &'a Roles) -> Vec<&'a Arc<R
     names.filter_map(|name| roles.get(name)).filter(asks).collect()
 }
 
-/// Rejects the built-in model for roles that need a language model. It would only build sentences from the question.
+/// Rejects the built-in model for roles that need a language model, because it only builds sentences from the question.
 fn validate_model(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
     let plans = candidate_plans(spec, roles);
     let nodes = plans.iter().flat_map(Plan::iter);

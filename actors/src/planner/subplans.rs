@@ -229,7 +229,7 @@ impl<'a> PlanExpander<'a> {
         None
     }
 
-    /// Reserves a unique name of the form `OUTER-INNER_ARGUMENT`.
+    /// Reserves a unique name of the form `OUTER-INNER`.
     fn reserve_name(&mut self, outer: &str, inner: &str) -> String {
         let name = format!("{outer}-{inner}");
         let name = unique_name(&name, 2, &self.used_names);
@@ -238,7 +238,7 @@ impl<'a> PlanExpander<'a> {
     }
 }
 
-/// Returns `name` if it is unused and short enough, or else `NAME-N` with the lowest unused `N`, starting at `from`.
+/// Returns `name` if it is unused and short enough. Otherwise returns the first unused `NAME-N`, counting up from `from`.
 pub fn unique_name(name: &str, from: u32, taken: &BTreeSet<String>) -> String {
     if name.len() <= NAME_CHARS_MAX && !taken.contains(name) {
         return name.to_owned();

@@ -36,7 +36,7 @@ enum NodeOutputKind<'a> {
     Output(&'a RoleSpec),
     /// A person's answer.
     Answer,
-    /// The output of a missing role, which has already been reported.
+    /// The node's role does not exist. That violation has already been reported.
     Unknown,
 }
 
@@ -513,7 +513,7 @@ impl<'a> PlanValidator<'a> {
         }
     }
 
-    /// Returns a subplan's output: that of its last node or, if that is a `check`, of the node that it checks.
+    /// Returns the output kind of a subplan's last node. If that node is a `check`, uses the node that it checks.
     fn subplan_output(&self, node: &PlanNode) -> NodeOutputKind<'a> {
         let result = node
             .deps
@@ -589,8 +589,8 @@ impl<'a> PlanValidator<'a> {
         }
     }
 
-    /// Checks that exactly one final node produces the job's result, and that only `map` nodes that the
-    /// result does not require are marked `optional`.
+    /// Checks that exactly one final node produces the job's result. Also checks that every `optional` node is a `map` that
+    /// the result does not require.
     fn check_result(&mut self) {
         let plan = self.plan;
         let ends = graph::final_nodes(plan);

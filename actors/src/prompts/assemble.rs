@@ -65,10 +65,10 @@ impl Prompts {
         Ok(prompts)
     }
 
-    /// Whether the agent may page through omitted input. A composer's input is ranked and can hold the
-    /// findings of thousands of documents, so reading it all would exhaust the task's steps. It is therefore
-    /// paged only if it is at most twice the limit, and never for the built-in model, which cannot read
-    /// pages.
+    /// Whether the agent may page through input that was omitted from its prompt. Always true for a role without a composer.
+    /// A composer's input is ranked and can hold the findings of thousands of documents, so reading it all would exhaust the
+    /// task's steps. Such input is therefore paged only if it is at most twice the token limit, and never for the built-in
+    /// model, which cannot read pages.
     fn can_read_omitted_input(&self) -> bool {
         let order = &self.prefix.order;
         order.role.spec.compose.is_none()
@@ -104,7 +104,7 @@ impl Prompts {
         u64::from(order.window_tokens.unwrap_or(order.context_tokens_max)).min(lowered.unwrap_or(u64::MAX))
     }
 
-    /// Returns the limits after these turns, for a request with this many tokens of unread results.
+    /// Returns the token limits for the request that follows `turns`. `unread_tokens` is the size of its unread tool results.
     fn limits(&self, turns: &[ConversationTurn], unread_tokens: u64) -> PromptLimits {
         let order = &self.prefix.order;
         let mut default = u64::from(order.context_tokens_max);
@@ -237,8 +237,8 @@ impl Prompts {
         estimate_tokens(drafted.iter().map(DraftMessage::bytes).sum()) > u64::from(limit)
     }
 
-    /// Whether a request of this many tokens exceeds the limit, and a new conversation would fit or be at least 10%
-    /// shorter.
+    /// Whether to start a new conversation. True if a request of `tokens` tokens exceeds the limit, and the first request of
+    /// a new conversation would either fit or be at least 10% shorter.
     pub(super) fn needs_new_conversation(&self, turns: &[ConversationTurn], tokens: u64) -> bool {
         let cap = self.limits(turns, 0).seen;
         if tokens <= cap || matches!(turns.last(), None | Some(ConversationTurn::NewConversation)) {

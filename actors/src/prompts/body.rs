@@ -32,7 +32,7 @@ pub(super) fn render(pieces: &[PromptPiece], ranking: PieceRanking) -> String {
     lines.join("\n")
 }
 
-/// Returns the header of the table in which a chunk starts.
+/// Returns the table header to show first, if the material is a document chunk that starts inside a table.
 pub(crate) fn leading_header(material: &PromptMaterial) -> Option<&str> {
     header(material.pieces.first()?).filter(|_| material.ranking == PieceRanking::ByQuestion)
 }

@@ -14,7 +14,7 @@ pub fn model_family(model: &ModelName) -> String {
     format!("{}/{}", model.provider(), &name[..end.unwrap_or(name.len())])
 }
 
-/// Returns the class of this model's runs in `role`, given the available tools.
+/// Returns the `BundleClass` that identifies this combination of model, role and tools.
 pub fn bundle_class(model: &ModelName, role: &ReadyRole, tools: &[ToolSpec]) -> BundleClass {
     let model_text = model.to_string();
     let tools = role.tools(tools).map(|tool| tool.name.as_bytes());

@@ -23,13 +23,13 @@ use crate::default_composer::{DOCUMENT_KEY, ROW_KEY};
 /// A provider's token overhead per message.
 const MESSAGE_TOKENS: u64 = 4;
 
-/// A piece that would be truncated to fewer bytes is useless, and is dropped instead.
+/// Minimum size to which a prompt piece is truncated. A shorter piece would be useless, so it is dropped instead.
 const PIECE_BYTES_MIN: usize = 64;
 
-/// Replacing a smaller tool result with a marker saves nothing.
+/// Minimum size of a tool result that may be replaced with a marker. Replacing a smaller one would save nothing.
 const RESULT_BYTES_MIN: usize = 256;
 
-/// Without this note, a small model answers from memory and invents its sources.
+/// Tells the model to start with a tool call. Without this note, a small model answers from memory and invents its sources.
 const UNSEEN_DOCUMENTS: &str =
     "\n\nYou have not seen the documents yet, so do not answer yet. Start with a tool call.";
 
@@ -49,13 +49,13 @@ pub(super) struct PromptPrefix {
 }
 
 impl PromptPrefix {
-    /// Whether later requests must retain all input of the first, because no tool could fetch it again.
+    /// Whether later requests must retain all the input that the first request contained, because no tool can fetch it again.
     pub(super) fn pins_input(&self) -> bool {
         self.pager.is_none() && !self.order.material.pieces.is_empty() && !self.order.roles.is_v1()
     }
 
-    /// Returns the length of the first message's prefix that other tasks share: the goal and, in a map, the
-    /// instructions.
+    /// Returns how many leading bytes of the first message are the same for other tasks. They hold the goal and, for a task
+    /// of a `map` node, the instructions.
     fn shared_bytes(&self) -> usize {
         let order = &self.order;
         let Some(rest) = self.first_turn.strip_prefix(&order.goal) else {
@@ -134,7 +134,7 @@ pub(super) struct RequestDraft<'a> {
     pub(super) later: Vec<DraftMessage>,
     /// Whether a check has rejected an answer.
     pub(super) is_revising: bool,
-    /// The number of entries in `later` that belong to earlier conversations and are recapped in the first message.
+    /// The number of messages in `later` that belong to earlier conversations. They are recapped in the first message.
     folded: usize,
 }
 
@@ -275,7 +275,7 @@ impl<'a> RequestDraft<'a> {
         body::render(&rests.collect::<Vec<_>>(), material.ranking)
     }
 
-    /// Whether a result, a chat turn, or input that the first request contained has been dropped.
+    /// Whether the draft has dropped a tool result, a chat turn, or any input that the first request contained.
     pub(super) fn is_shortened(&self) -> bool {
         let never_shown = self.prefix.pager.as_ref().map_or(0, |pager| pager.input.len());
         self.later.iter().any(|drafted| drafted.is_dropped)
@@ -484,8 +484,8 @@ impl<'a> RequestDraft<'a> {
     }
 }
 
-/// Returns the indices of the pieces, most important first: either by word overlap with the question, with ties in list
-/// order, or in list order.
+/// Returns the indices of the pieces, most important first. With `PieceRanking::ByQuestion`, pieces are sorted by word
+/// overlap with the question, and ties keep their order. Otherwise the original order is used.
 fn rank_pieces(order: &WorkOrder) -> Vec<usize> {
     let pieces = &order.material.pieces;
     let mut ranking: Vec<usize> = (0..pieces.len()).collect();

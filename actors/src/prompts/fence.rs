@@ -45,7 +45,8 @@ pub(super) fn wrap_in(name: &str, text: &str) -> String {
     format!("<<<data {name}>>>\n{text}\n<<<end {name}>>>")
 }
 
-/// Renders a row's cells verbatim, each under a line with its column name. The marker of these lines occurs in no cell.
+/// Renders a row's cells verbatim. A delimiter line with the column name precedes each, and uses a marker that no cell
+/// contains.
 pub(super) fn render_cells(row: &Map<String, Value>) -> String {
     let cells: Vec<[String; 2]> = row
         .iter()

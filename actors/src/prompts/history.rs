@@ -107,7 +107,7 @@ pub(crate) fn prepend(context: &TurnContext, roles: &Roles, request: &mut ModelR
     request.messages.splice(..0, history.messages);
 }
 
-/// Renders the summary and the count of the turns before the retained history. This text comes first in the
+/// Renders the conversation's summary, and a note that says how many earlier turns are omitted. This text comes first in the
 /// prompt, because it changes only when old turns are dropped.
 fn render_older_turns(context: &TurnContext, skipped: usize) -> String {
     let summary = (!context.summary.is_empty()).then(|| {

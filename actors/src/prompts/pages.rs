@@ -20,10 +20,10 @@ use serde_json::json;
 use super::{WorkOrder, body};
 use crate::step_loop::{ConversationTurn, POST_ARTIFACT};
 
-/// Maximum size of a page. It does not apply to a subtask's report, which was written for its reader.
+/// Maximum size of a page. It does not apply to a subtask's report, which was written for the delegating agent to read.
 const PAGE_BYTES_MAX: usize = 24 * 1024;
 
-/// A shorter page would cost more in markers than it shows in content.
+/// Minimum size of a page. In a shorter page, the paging markers would be longer than the content.
 const PAGE_BYTES_MIN: usize = 512;
 
 /// The pseudo step number of the input that did not fit in the first message.
@@ -49,8 +49,8 @@ pub(super) struct Pager {
     is_listed: bool,
     /// The input that did not fit in the first message.
     pub(super) input: String,
-    /// The complete input, so that the agent can reread parts that a long tool loop drops from the prompt.
-    /// Its page offsets start at `input.len()`.
+    /// The complete input, so that the agent can reread parts that were dropped from the prompt during a long tool loop. The
+    /// paging tool addresses this text with offsets that start at `input.len()`.
     whole_input: String,
 }
 
@@ -151,8 +151,8 @@ impl Pager {
         })
     }
 
-    /// Returns the part of each result that prompts show. `room` takes the lowered token limit, if any, and
-    /// returns the bytes available for the results of one response.
+    /// Returns the part of each tool result that prompts show. The closure `room` receives the lowered token limit, if any,
+    /// and returns the bytes available for all tool results of one model response.
     pub(super) fn pages(
         &self,
         order: &WorkOrder,
@@ -230,7 +230,7 @@ pub(super) fn is_truncated_result(turn: &ConversationTurn) -> bool {
         if output.text.ends_with("is too long to keep]") || call.tool == BASH && output.text.contains("\n[cut: "))
 }
 
-/// Returns the token limit set after a provider last rejected a prompt as too long.
+/// Returns the token limit that was set the last time a provider rejected a prompt as too long.
 pub(super) fn lowered_limit(turns: &[ConversationTurn]) -> Option<u64> {
     turns.iter().rev().find_map(|turn| match turn {
         ConversationTurn::TooLong(limit) => Some(*limit),

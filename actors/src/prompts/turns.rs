@@ -20,7 +20,7 @@ use crate::answer::text_calls;
 /// Maximum number of violations shown to a model at once.
 const VIOLATIONS_MAX: usize = 24;
 
-/// Maximum length of a listed write's arguments, and of a violation in prompt version 1.
+/// Maximum length of a write's arguments when a prompt lists the write. In prompt version 1, this also limits a violation.
 const EXCERPT_CHARS_MAX: usize = 500;
 
 /// Maximum length of a violation's detail.
@@ -29,8 +29,8 @@ const DETAIL_CHARS_MAX: usize = 2000;
 /// The message for an agent whose searches find nothing new.
 const STOP_SEARCHING: &str = "Your recent searches found nothing new, so make no more tool calls. Answer with what you have, and say what you could not find.";
 
-/// Replaces the recorded result of a chat tool in prompts. From the original result, a small model would not
-/// realize that it must still reply.
+/// The text that prompts show instead of a chat tool's recorded result. A small model would not realize from the original
+/// result that it must still reply.
 const DEFERRED_RESULT_TEXT: &str =
     "Accepted. It takes effect when this turn ends. Continue, and finish with a reply to the user.";
 
@@ -196,7 +196,7 @@ pub(super) fn draft_messages(turns: &[ConversationTurn], writer: &TurnWriter<'_>
     drafted
 }
 
-/// Whether a request is the first of a new conversation. In a chat, the history precedes its recap.
+/// Whether a request is the first of a new conversation. Checks the last message, because chat history may precede the recap.
 pub(crate) fn starts_new_conversation(request: &ModelRequest) -> bool {
     request.hints.folded_messages > 0
         && matches!(request.messages.last(), Some(Message::User { text, .. }) if text.contains(RECAP))

@@ -12,8 +12,8 @@ const WARMUP_JOBS: f64 = 3.0;
 /// The natural logarithm of the factor by which a cost estimate may be too high.
 const COST_UNCERTAINTY: f64 = 0.7;
 
-/// The factor that turns the logarithm of the total job count into the squared z-score of the confidence
-/// bound on success.
+/// Scales the confidence bound on an option's success rate: the squared z-score is this factor times the logarithm of the
+/// total job count.
 const SUCCESS_UNCERTAINTY: f64 = 0.5;
 
 /// An option to choose from. Costs are in millionths of a US dollar.
@@ -38,7 +38,8 @@ pub struct Advice {
     pub options: Vec<WeighedOption>,
 }
 
-/// Chooses among one or more options. During the warm-up the first is chosen, with `at_first` as the reason.
+/// Chooses among one or more options. For the first `WARMUP_JOBS` jobs, picks the first one and gives `at_first` as the
+/// reason.
 pub fn advise(candidates: &[AdvisorOption], at_first: &str) -> Advice {
     let sum = |of: fn(&AdvisorOption) -> f64| {
         candidates

@@ -12,10 +12,10 @@ use anthill_contracts::job::bundle::{RoleRunner, RoleSpec};
 use anthill_contracts::job::shape::{Card, Needs};
 use anthill_text::word::Language;
 
-/// Maximum number of roles compared by their outcomes, and of rejected roles reported.
+/// Maximum number of roles on a shortlist, and also of rejected roles that are reported.
 pub const SHORTLIST_MAX: usize = 8;
 
-/// The fraction of the best similarity that a role needs to be compared by its outcomes.
+/// A role is shortlisted only if its similarity score is at least this fraction of the best score.
 const SIMILARITY_RATIO_MIN: f64 = 0.8;
 
 /// The size of a card's Bloom filter in 64-bit words. With 25 terms, the false positive rate is 5%.

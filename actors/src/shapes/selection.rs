@@ -138,8 +138,8 @@ pub fn next_for_width(width: &Width, attempts: &[Attempt]) -> EnsembleAction {
     }
 }
 
-/// Returns the next action of a debate. `statements` lists all rounds' statements in order, and `tokens` the tokens
-/// that each has used.
+/// Returns the next action of a debate. `statements` lists the statements of all rounds in order. `tokens` holds the number
+/// of tokens that each statement used.
 pub fn next_for_debate(debate: &Debate, statements: &[Attempt], tokens: &[u64]) -> EnsembleAction {
     let speakers = debate.with.len() + 1;
     let next_round = EnsembleAction::Start(u32::try_from(speakers).unwrap_or(1));
@@ -208,8 +208,8 @@ fn last_line(text: &str) -> Option<&str> {
     })
 }
 
-/// Normalizes text: lowercases it and strips Markdown, quotes, a label and a final period. A number loses its thousands
-/// separators and an all-zero fraction.
+/// Normalizes text for comparison. Lowercases it, and strips Markdown, quotes, a label such as `answer:`, and a final period.
+/// A number loses its thousands separators and an all-zero fraction.
 fn normalize_text(text: &str) -> String {
     const AROUND: [(&str, &str); 14] = [
         ("`", "`"),

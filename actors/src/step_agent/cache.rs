@@ -63,7 +63,7 @@ impl CacheSlot {
         is_valid.then(|| cached_reply(stored))
     }
 
-    /// Marks a complete answer as cacheable, so that recording it fills the slot.
+    /// Marks a complete answer as cacheable, so that it is stored under this cache key when its step is recorded.
     pub(super) fn mark_cacheable(&self, reply: &mut ModelReply) {
         if matches!(reply.stop, StopReason::End | StopReason::ToolCalls) {
             let at = self.ports.clock.now();

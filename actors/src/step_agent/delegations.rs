@@ -19,7 +19,7 @@ const BATCH_GAP: Duration = Duration::from_millis(100);
 /// The delegations in a task's inbox.
 pub(super) struct QueuedDelegations {
     inbox: Arc<TaskInbox>,
-    /// The requests that replay will answer.
+    /// The digests of the requests that are already journaled and will be answered by replay.
     recorded: BTreeSet<Digest>,
 }
 

@@ -1,5 +1,5 @@
-//! Converts a model endpoint call into a request to its task's model. If the task has no model, an SDK worker's call
-//! uses the one that it names.
+//! Converts a model endpoint call into a request to the model of the calling task. If the task has no model and an SDK worker
+//! made the call, the model named in the call is used.
 
 use std::sync::Arc;
 

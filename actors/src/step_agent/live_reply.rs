@@ -39,8 +39,8 @@ impl AgentState {
         self.reset_live_text().filter(|_| !request.hints.is_summary)
     }
 
-    /// Resets the live text so that only the text that accompanied earlier tool calls remains, and returns a sink that
-    /// appends to it.
+    /// Resets the streamed reply to the text that the model wrote alongside its earlier tool calls. Returns a sink that
+    /// appends to that text.
     pub(super) fn reset_live_text(&self) -> Option<DeltaSink> {
         let (host, turns) = self.reply_context().filter(|_| self.streams_reply())?;
         let preface = turns.iter().filter_map(|turn| match turn {
@@ -65,8 +65,8 @@ impl AgentState {
         }))
     }
 
-    /// Starts fetching steering messages and returns `None`; the tool's result is recorded once they arrive.
-    /// If this agent cannot be steered, returns `output` unchanged.
+    /// Starts fetching steering messages (user messages sent during the turn) and returns `None`. The tool's result is
+    /// recorded once they arrive. If this agent cannot be steered, returns `output` unchanged.
     pub(super) fn fetch_steering(
         &mut self,
         step_id: StepId,

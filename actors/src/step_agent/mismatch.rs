@@ -201,7 +201,7 @@ async fn load_request(store: Arc<dyn Store>, body: Digest) -> Option<Value> {
         .map(resemblance::normalize)
 }
 
-/// Describes how two requests differ. It points to a timestamp only if nothing else differs.
+/// Describes how two requests differ. A difference in timestamps is reported only if nothing else differs.
 fn describe_change(old: &Value, new: &Value) -> String {
     let [old_masked, new_masked] = [old, new].map(timestamp_match::mask_timestamps);
     if old_masked == new_masked {

@@ -79,8 +79,8 @@ impl ModelAttempt {
     }
 }
 
-/// Records the lowered output limit in a reply. Truncation by that limit is not the task's fault, so such a reply
-/// becomes a failed try, and the job pauses until its budget covers the full limit.
+/// Records in a reply that its output limit was lowered. If that limit truncated the reply, the task is not at fault. The
+/// reply then becomes a failed try, and the job pauses until its budget covers the full limit.
 fn apply_lowered_limit(mut reply: ModelReply, model: &ModelName, limit: u32) -> ModelReply {
     reply.answer_tokens_max.get_or_insert(limit);
     if reply.stop != StopReason::Length || !is_at_limit(reply.usage.tokens_out, limit) {

@@ -181,8 +181,8 @@ impl AgentState {
         }
     }
 
-    /// Whether the program has a fallback of its own for this call. The model is then given as its own fallback, so
-    /// that the provider's adapter gives up during an outage.
+    /// Whether the program has its own fallback model for this call. If so, the request names the requested model as its own
+    /// fallback, which makes the provider's adapter give up during an outage.
     fn has_client_fallback(&self, step_id: StepId) -> bool {
         let AgentStage::Program(running) = &self.stage else {
             return false;
@@ -287,8 +287,8 @@ impl AgentState {
     }
 }
 
-/// Converts an outage into an error response if the program has its own fallback. The response is recorded, so a replay
-/// turns to the fallback too.
+/// Converts an outage into an error response if the program has its own fallback model. The response is recorded, so that the
+/// program also switches to its fallback during a replay.
 fn with_outage_for_client(reply: Result<ModelReply, ModelError>) -> Result<ModelReply, ModelError> {
     let model = match reply.as_ref().map_or_else(Some, ModelReply::error) {
         Some(ModelError::FallBack { from, to }) if from == to => from,

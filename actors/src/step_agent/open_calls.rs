@@ -200,7 +200,7 @@ impl AgentState {
         Ok(true)
     }
 
-    /// Sends the deferred final report, if any, or else takes the next request that may be handled now.
+    /// Sends the deferred final report, if there is one. Otherwise takes the program's next request that may be handled now.
     pub(super) fn advance_program(&mut self) -> Result<(), ActorProcessingErr> {
         let AgentStage::Program(running) = &mut self.stage else {
             return Ok(());

@@ -13,7 +13,7 @@ use crate::lead_tools::LeadCall;
 /// Maximum size of a page.
 const PAGE_BYTES_MAX: usize = 8 * 1024;
 
-/// The context shown before a match in a step that is longer than a page.
+/// The number of bytes shown before a search match, if the step's text is longer than a page.
 const LEAD_IN_BYTES: usize = 1024;
 
 /// Returns the page that `call` requests.

@@ -1,5 +1,5 @@
-//! Runs a plain model endpoint call without an agent. Its job has one task and no budget of its own, so it needs no
-//! lead, and the gate enforces its tenant's budget.
+//! Runs a plain model endpoint call without an agent. The call's job needs no lead, because it has one task and no budget of
+//! its own. The gate enforces the tenant's budget.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -90,7 +90,7 @@ pub struct CallTask<'a> {
     pub gate: &'a Gate,
     /// Receives the streamed response.
     pub deltas: DeltaSink,
-    /// The job's journal. The last try's events are left unflushed, for the frame that ends the job.
+    /// The job's journal. The events of the last try are left unflushed, so that they share the frame that ends the job.
     pub journal: &'a mut dyn CallJournal,
     /// Completes when the call must stop.
     pub stopped: BoxFuture<'a, ()>,

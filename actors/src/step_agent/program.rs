@@ -42,7 +42,7 @@ const EXIT_GRACE: Duration = Duration::from_secs(2);
 /// Maximum length of a program's failure message.
 const DETAIL_CHARS_MAX: usize = 2000;
 
-/// The failure message with which a rehearsal announces that it kills its worker.
+/// The failure message that announces a deliberate kill of the SDK worker in a rehearsal (a job that tests crash recovery).
 const REHEARSED_KILL: &str = "a rehearsal killed its worker";
 
 /// Maximum length of an invalid protocol line quoted in an error.
@@ -418,7 +418,7 @@ impl AgentState {
         }
     }
 
-    /// Ends the agent so that its task runs again. This counts as a crash, unless a rehearsal asked for it.
+    /// Ends the agent so that its task runs again. This counts as a crash, unless the job is a crash test (`is_rehearsal`).
     fn restart_after(&mut self, message: &str) -> Result<(), ActorProcessingErr> {
         if message == REHEARSED_KILL && is_rehearsal(&self.arguments.spec) {
             return self.report_final(AgentEvent::Stopped);
@@ -674,7 +674,8 @@ impl AgentState {
         self.send_to_program(Some(&RuntimeMessage::Rejected(violations)))
     }
 
-    /// Handles a program's timeout. An SDK worker's task that has progress to lose pauses its job instead of failing.
+    /// Handles a program's timeout. If an SDK worker runs the task and has made progress, the job pauses. Otherwise the task
+    /// fails.
     pub(super) fn on_timeout(&mut self, reason: ReasonCode, detail: &str) -> Result<(), ActorProcessingErr> {
         let role = self.arguments.origin.role.as_ref();
         let role = role.and_then(|name| self.arguments.ports.roles.get(name));
@@ -717,7 +718,7 @@ impl AgentState {
     }
 }
 
-/// Whether a request starts an SDK worker's check step, or resumes a run that has started it.
+/// Whether a message starts an SDK worker's check step, or is a `resume` that lists that step as already requested.
 fn is_check(message: &ProgramMessage) -> bool {
     match message {
         ProgramMessage::Step(step) => step.name == CHECK_STEP,

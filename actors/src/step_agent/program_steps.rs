@@ -19,7 +19,7 @@ use crate::agent::AgentEvent;
 use crate::program_loop::{KEYED_CALL_PREFIX, PROGRAM_STEP_PREFIX, ProgramRequest};
 use crate::step_loop::StepAction;
 
-/// Maximum number of reads that a program may have open.
+/// Maximum number of read-only steps that a program may have in progress at once.
 const OPEN_READS_MAX: usize = 256;
 
 /// Converts a program's tool call to its recorded form.
@@ -41,8 +41,8 @@ fn recorded_step_call(step: ProgramStep) -> ToolCall {
 }
 
 impl AgentState {
-    /// Handles `resume`, with which a worker whose handler outlived its lease continues the run. Skips the
-    /// requests that were already answered.
+    /// Handles `resume`, which an SDK worker sends to continue a task whose handler kept running after its lease ended. Skips
+    /// the requests that were already answered.
     pub(super) fn on_resume(&mut self, answered: AnsweredRequests) -> Result<(), ActorProcessingErr> {
         let mut calls = Vec::new();
         for request in answered.requests {

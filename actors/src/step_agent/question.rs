@@ -109,7 +109,7 @@ impl AgentState {
         self.send_rejection(detail)
     }
 
-    /// Warns of a reply that is anthill's own rejection of a request.
+    /// Adds a warning to the job if `reply` is anthill's own rejection of an invalid request.
     pub(super) fn warn_if_refused(&mut self, reply: &ModelReply) -> Result<(), ActorProcessingErr> {
         match reply.raw.as_ref().and_then(|raw| raw.refusal.as_ref()) {
             Some((_, code)) if code == codes::REQUEST_INVALID.id => self.warn_of_refusal(&reply.text),
@@ -117,7 +117,8 @@ impl AgentState {
         }
     }
 
-    /// Shows a run's first refused request in its job, because a framework may swallow the error.
+    /// Reports a refused request as a job warning, because the program's framework may swallow the error. Warns once per
+    /// agent.
     pub(super) fn warn_of_refusal(&mut self, reason: &str) -> Result<(), ActorProcessingErr> {
         let roles = &self.arguments.ports.roles;
         let AgentStage::Program(running) = &mut self.stage else {

@@ -1,5 +1,5 @@
-//! Serves a fork from its parent's recorded steps. Each task is served its own steps until it makes a request that is
-//! not among them.
+//! Answers a fork's requests from its parent's recorded steps. Each task is served the steps of the corresponding parent
+//! task, until it makes a request that is not among them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -45,8 +45,8 @@ impl Recording {
         }
     }
 
-    /// Adds a task's recorded steps. `taken` holds the steps that it has already completed in the fork. If they include
-    /// a live model call, nothing is added.
+    /// Adds the steps that the parent recorded for a task. `taken` holds the steps that the task has already completed in the
+    /// fork. If `taken` includes a live model call, nothing is added.
     pub fn add_task(&mut self, task_id: TaskId, steps: &[StepRecord], taken: &[StepRecord]) {
         let is_live = |step: &StepRecord| {
             is_model_step(step) && !step.details.as_ref().is_some_and(|details| details.cached)

@@ -88,8 +88,8 @@ fn not_found(field: &str, id: &str, code: &str) -> ResolveRejection {
     )))
 }
 
-/// The reasoning state of the responses that a request references by ID. Knowing the ID proves that they belong to the
-/// caller.
+/// The reasoning state of the earlier responses that a request references by ID. A caller that knows a response's ID is
+/// trusted to own that response.
 type ReferencedStates = BTreeMap<Digest, ProviderState>;
 
 fn remember_state(named: &mut ReferencedStates, reply: &ModelReply) {
@@ -153,7 +153,7 @@ impl ReferenceResolver {
         Ok(())
     }
 
-    /// Returns the items of the responses that a request continues, followed by its own.
+    /// Returns the items of the earlier responses that a request continues, followed by the request's own items.
     async fn load_conversation(
         &self,
         request: &RawRequest,

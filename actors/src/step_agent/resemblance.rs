@@ -27,7 +27,7 @@ pub(super) enum Resemblance {
     Equivalent(u32),
     /// Only this step's request is equivalent apart from timestamps, but they may be its subject.
     OtherTime(u32),
-    /// No request matches. `closest` is the step and the blob of the most similar one.
+    /// No request matches. `closest` holds the step number and blob digest of the most similar recorded request.
     Different { closest: Option<(u32, Digest)> },
 }
 
@@ -75,7 +75,7 @@ pub(super) async fn search(
     }
 }
 
-/// Returns the length of what remains of the longer text without the common prefix and suffix.
+/// Returns the length of the longer text, minus the prefix and suffix that both texts share.
 fn changed_bytes(old: &str, new: &str) -> usize {
     let is_equal = |(old, new): &(u8, u8)| old == new;
     let prefix = old.bytes().zip(new.bytes()).take_while(is_equal).count();

@@ -357,7 +357,8 @@ impl AgentState {
         }
     }
 
-    /// Describes the task limit that was reached. For a job limit, the lead has already paused and reports that itself.
+    /// Describes the task limit that was reached. Job limits are not described here, because the lead pauses and reports
+    /// those.
     fn describe_task_limit(&self, dimension: Dimension) -> String {
         match dimension {
             Dimension::Steps => format!(
@@ -462,8 +463,8 @@ impl AgentState {
         self.report_step_with(step_id, seq, outcome, next, mismatch, None, String::new())
     }
 
-    /// Like [`Self::report_step`], with the details of a program's request: its difference from the one that replay expected,
-    /// its arrival order, and the steps that enclose a model call.
+    /// Like [`Self::report_step`], with extra details of a program's request. `mismatch` is how it differs from the request
+    /// that replay expected, `arrival` is its arrival order, and `within` names the steps that enclose a model call.
     pub(super) fn report_step_with(
         &mut self,
         step_id: StepId,

@@ -46,7 +46,8 @@ pub(super) enum AgentMessage {
         prepared: Box<Result<PreparedWork, AgentFailure>>,
         turn: Option<AgentPermit>,
     },
-    /// The agent is blocked. `lost` identifies an aborted model request, with its reply if it may be billed.
+    /// The agent is blocked. If a model request was aborted, `lost` holds its step and, if it may be billed, the reply to
+    /// record.
     Blocked {
         obstacle: Box<Blocker>,
         lost: Option<(StepId, Option<Box<ModelReply>>)>,
@@ -99,8 +100,8 @@ pub(super) enum AgentMessage {
     Compared(Box<MismatchReport>),
     /// The lead allows the program to run its step.
     RunStep(Box<StepOrder>),
-    /// The program has exceeded its run time or silence limit. `process` is dropped only after the agent's final
-    /// report, which decides whether an SDK worker may retain its handler.
+    /// The program has exceeded its run time or silence limit. `process` is dropped only after the agent's final report,
+    /// because that report decides whether an SDK worker may keep the task's handler running.
     TimedOut {
         reason: ReasonCode,
         detail: String,
@@ -143,7 +144,7 @@ pub(super) struct AgentState {
     pub(super) outputs: Vec<(Digest, Arc<ToolOutput>)>,
     /// The model calls that are being reserved or are in flight.
     pub(super) calls: BTreeMap<StepId, ModelCall>,
-    /// The retry decision from the previous try of the request that is reserved next.
+    /// The retry decision from the last failed try. It applies to the next request that is reserved.
     pub(super) previous_try: Option<Box<AfterFailure>>,
     /// Forwards the lead's orders to the current tool call.
     pub(super) call_orders: Option<mpsc::Sender<CallOrder>>,
@@ -231,11 +232,11 @@ pub(super) struct ProgramSteps {
     pub(super) within: String,
     /// Whether the program has a fallback for the latest model call.
     pub(super) has_fallback: bool,
-    /// The current request's step, if it must wait until no model call is open.
+    /// The step for the current request, if it must wait until all model calls have finished.
     pub(super) held: Option<StepAction>,
-    /// The read whose reservation was requested beside open model calls.
+    /// The read-only step whose reservation was requested while model calls were in flight.
     pub(super) concurrent_read: Option<StepId>,
-    /// The running reads, by ID.
+    /// The read-only steps in progress, by ID.
     pub(super) reads: BTreeMap<String, StepAction>,
     /// The outcome of a read that is about to be recorded.
     pub(super) outcome: Option<ToolOutput>,
@@ -308,8 +309,8 @@ pub(super) struct OpenModelCall {
     pub(super) previous: Option<Box<AfterFailure>>,
     /// The call's difference from the journaled request, if any.
     pub(super) mismatch: Option<String>,
-    /// The task's step count when the call arrived, and the call's position among this run's calls (0 if no
-    /// other call was open).
+    /// The call's arrival order. The first number is the task's step count when the call arrived. The second is the call's
+    /// position among this agent's model calls, or 0 if no other call was in progress.
     pub(super) arrival: (u32, u32),
     /// Set once part of a try's stream has been forwarded to the client.
     pub(super) is_relayed: Arc<AtomicBool>,

@@ -133,7 +133,7 @@ impl AgentState {
         Ok(())
     }
 
-    /// Returns the delegations that follow in the same model response, if the current call is one too.
+    /// If the current call is a delegation, returns the delegations that directly follow it in the same model response.
     fn following_delegations(&self, is_delegation: bool) -> Vec<(ToolCallId, ToolCall)> {
         match &self.stage {
             AgentStage::Model(machine) if is_delegation => machine.upcoming_calls(DELEGATE),

@@ -29,7 +29,7 @@ pub struct AgentHistory {
     pub steps: Vec<StepRecord>,
     /// The violations that the critic reported, indexed by round.
     pub rejections: Vec<Vec<Violation>>,
-    /// Steering messages inherited from earlier work on the task, such as a smaller model's.
+    /// Steering messages inherited from earlier work on the task, such as an attempt by a smaller model.
     pub steering: Vec<SteeringMessage>,
 }
 
@@ -54,8 +54,8 @@ impl AgentHistory {
             .collect()
     }
 
-    /// Returns the violations of the round that precedes this history's first step. A restarted attempt needs
-    /// them, because none of its conversation turns contains them.
+    /// Returns the violations from the round before this history's first step. A restarted attempt needs them, because they
+    /// do not appear in any of its conversation turns.
     pub fn prior_violations(&self) -> &[Violation] {
         let first = self.steps.first();
         let round = first.map_or(self.rejections.len(), |step| step.round as usize);
@@ -63,7 +63,8 @@ impl AgentHistory {
         before.last().map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the history from the last step whose request was `question`. The result has no steps if none matches.
+    /// Returns the part of the history that starts at the last step whose request was `question`. It has no steps if none
+    /// matches.
     pub fn since_request(&self, question: &ModelRequest) -> Result<Self, AgentFailure> {
         let asked = JournaledRequest::encode(question, None);
         let asked = asked.map_err(|error| AgentFailure::defect(error.to_string()))?;

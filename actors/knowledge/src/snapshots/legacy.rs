@@ -28,7 +28,7 @@ type EncodedCopy = (
     IgnoredAny,
 );
 
-/// A copy's reference in journals, the jobs that read it, and its facts or the decoding error.
+/// A decoded copy of the knowledge: its `SnapshotRef`, the jobs that read it, and either its facts or the decoding error.
 type DecodedCopy = (SnapshotRef, Vec<JobId>, Result<Vec<Fact>, String>);
 
 /// Decodes the copies that jobs still read, oldest first.

@@ -188,7 +188,7 @@ impl Chunks {
         self.freed.notify_waiters();
     }
 
-    /// Runs `change` on a chunk, and wakes the exchange task if the chunk becomes unsettled.
+    /// Runs `change` on a budget chunk. Wakes the exchange task if the chunk is then out of sync with its account row.
     fn with_chunk<T>(&self, whose: AccountOwner, change: impl FnOnce(&mut BudgetChunk, Timestamp) -> T) -> T {
         let mut state = lock(&self.state);
         let ChunkTable { budgets, chunks } = &mut *state;
@@ -249,7 +249,7 @@ impl Chunks {
         Ok(())
     }
 
-    /// Reads an account row and returns its version and contents, with the chunks of departed nodes settled.
+    /// Reads an account row and returns its version and contents. Budget held by nodes that have left the cluster is settled.
     async fn read_account(&self, name: &str) -> Result<(u64, SharedAccount), StoreError> {
         let Some(row) = self
             .store

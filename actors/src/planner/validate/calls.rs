@@ -42,7 +42,7 @@ fn accepts_argument(tool: &ToolSpec, argument: &str) -> bool {
     !is_closed || properties.is_some_and(|properties| properties.get(argument).is_some())
 }
 
-/// Returns the schema violations of the constant arguments, ignoring required ones that may come from `take`.
+/// Returns the schema violations of the arguments in `given`. Missing arguments are ignored, because `take` may supply them.
 fn constant_violations(node: &PlanNode, tool: &ToolSpec) -> Vec<String> {
     let mut schema = Value::clone(&tool.schema);
     if let Some(schema) = schema.as_object_mut() {

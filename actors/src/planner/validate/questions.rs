@@ -16,8 +16,8 @@ pub(super) const CHOICE_BYTES_MAX: usize = 100;
 /// Maximum wait for an answer: one year.
 pub(super) const WAIT_MAX: Duration = Duration::from_hours(366 * 24);
 
-/// Returns the problems with a node's question, or with `ask` keys on another kind of node, each as a phrase
-/// for the caller to embed in a sentence.
+/// Returns the problems with an `ask` node's question. For other kinds of node, reports the use of keys that only `ask`
+/// allows. Each problem is a phrase for the caller to embed in a sentence.
 pub(super) fn violations(node: &PlanNode) -> Vec<String> {
     if node.kind != NodeKind::Ask {
         let has_any = !node.choices.is_empty() || node.wait.is_some() || node.otherwise.is_some();
