@@ -1,9 +1,9 @@
 //! A node's knowledge base as a pure state machine: recall, learning from outcomes, and reports.
 //!
-//! It holds the replica, one writer per tenant, and volatile state: cached views, the search index and the trials in
-//! flight. Operations take the current time and return the facts that they wrote, which the caller persists and
-//! replicates. The actor, the command line and the experiments therefore run the same code. The logic is not in the
-//! actor, because it could then be tested only through mailboxes.
+//! It holds the replica, one writer per tenant, and volatile state: cached beliefs, the search index and the trials in
+//! flight. Operations take the current time and return the facts that they wrote, which the caller persists and replicates.
+//! The actor, the command line and the experiments therefore run the same code. The logic is not in the actor, because it
+//! could then be tested only through mailboxes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -135,7 +135,7 @@ impl KnowledgeBase {
         &self.store.replica
     }
 
-    /// Returns the facts to persist: all but the built-in ones, each origin's in write order.
+    /// Returns the facts to persist, which are all except the built-in ones. Each origin's facts are in write order.
     pub fn facts(&self) -> Vec<Fact> {
         self.store.facts()
     }
@@ -145,7 +145,7 @@ impl KnowledgeBase {
         self.store.versions()
     }
 
-    /// Returns the numbers of the tenants for which this node has written facts, in ascending order.
+    /// Returns the numeric IDs of the tenants for which this node has written facts, in ascending order.
     pub fn tenant_numbers(&self) -> impl Iterator<Item = u128> {
         self.store.tenant_numbers()
     }
@@ -155,7 +155,7 @@ impl KnowledgeBase {
         &self.counts
     }
 
-    /// Returns the facts that may be shared with a reader who acts for `tenant`.
+    /// Returns the facts that may be shared with a caller who acts for `tenant`.
     pub fn facts_shared_with(&self, tenant: u128) -> Vec<Fact> {
         self.store.facts_shared_with(tenant)
     }
@@ -385,7 +385,7 @@ impl KnowledgeBase {
         guards::build_book(&self.store, tenant, mode_max, now)
     }
 
-    /// Returns up to `max` documents that have no embedding yet, with their texts, in ID order. They start after
+    /// Returns up to `max` documents that have no embedding yet, with their texts, in ID order. The list starts after the ID
     /// `after`, so that a document that never gets an embedding does not block the others.
     pub fn unembedded_documents(
         &mut self,
@@ -400,7 +400,7 @@ impl KnowledgeBase {
         self.store.set_vector(document, vector)
     }
 
-    /// Lists every signal: the active ones first, then by the lower bound of the gain, descending.
+    /// Lists the active signals, then all others. Each group is sorted by the lower bound of the gain, highest first.
     pub fn list(&self, tenant: u128, now: u64) -> Vec<SignalRow> {
         self.reports(tenant, now).list()
     }
@@ -415,8 +415,8 @@ impl KnowledgeBase {
         self.reports(tenant, now).stats(&BTreeMap::new())
     }
 
-    /// Like [`Self::stats`], but for the whole node. Signal states are per tenant, so this combines the states of the
-    /// tenants that have used a signal on this node. It counts as quarantined if any of them has quarantined it.
+    /// Like [`Self::stats`], but for the whole node. Signal states are per tenant, so this combines the states from the
+    /// tenants that have used a signal on this node. A signal counts as quarantined if any of them has quarantined it.
     pub fn node_stats(&mut self, now: u64) -> KnowledgeBaseStats {
         let mut used = BTreeSet::new();
         for key in self.store.replica.signal_keys() {

@@ -1,4 +1,4 @@
-//! Beliefs: the estimates that one reader computes from the facts at one time. Beliefs are never stored or replicated.
+//! Beliefs: the estimates that one tenant on one node computes from the facts. Beliefs are never stored or replicated.
 
 pub mod alarm;
 pub mod audit;

@@ -22,13 +22,13 @@ use crate::facts::tally::{GroupSums, RunSums, RunTally, ScoredRun};
 /// Maximum number of periods in a report.
 const PERIODS_MAX: u64 = 12;
 
-/// Maximum number of kinds that are reported by period.
+/// Maximum number of task kinds whose benefit is broken down by period.
 const KINDS_WITH_PERIODS_MAX: usize = 100;
 
-/// The control share to suggest while the gain is unclear.
+/// The suggested share of runs for the control group while the gain is unclear.
 const TRIAL_CONTROL_SHARE: f64 = 0.1;
 
-/// One period of one tally.
+/// The sums that one node's `RunTally` holds for one period.
 #[derive(Clone, Copy)]
 struct TallyRow {
     node: u64,
@@ -147,7 +147,7 @@ fn sum(rows: &[TallyRow]) -> RunSums {
     sums
 }
 
-/// Returns the shortest period that every row fits in.
+/// Returns the longest period length among the rows, which is the finest resolution that all rows support.
 fn common_period_ms(rows: &[TallyRow]) -> u64 {
     rows.iter().map(|row| row.period_ms).max().unwrap_or(1)
 }

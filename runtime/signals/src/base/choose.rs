@@ -59,8 +59,8 @@ pub(super) struct RecallDecision {
     pub(super) routed: Option<RoutedModel>,
 }
 
-/// The candidates of a recall and the selection among them. `considered` and `signals` are parallel, and `selected`
-/// indexes them in the order shown.
+/// The candidate signals of a recall, and which of them were selected. `considered` and `signals` are parallel lists.
+/// `selected` holds indexes into them, in the order in which the signals are shown.
 pub(super) struct SignalChoice {
     pub(super) arm: Arm,
     pub(super) considered: Vec<ConsideredSignal>,
@@ -136,7 +136,7 @@ pub(super) struct SignalChooser<'a> {
 }
 
 impl SignalChooser<'_> {
-    /// Chooses the signals and the model for a run. The tenant's view must have been computed.
+    /// Chooses the signals and the model for a run. The tenant's `BeliefCache` must have been computed.
     pub(super) fn decide(
         &self,
         asked: &RecallRequest,
@@ -187,7 +187,7 @@ impl SignalChooser<'_> {
             .filter(|_| is_treated)
     }
 
-    /// Selects the signals for a run. The tenant's view must have been computed.
+    /// Selects the signals for a run. The tenant's `BeliefCache` must have been computed.
     pub(super) fn choose(
         &self,
         ask: &RecallRequest,
@@ -278,10 +278,9 @@ impl SignalChooser<'_> {
         choice
     }
 
-    /// Returns the signals that match the task-specific text and, at half their relevance, those that match
-    /// only the goal and instructions. A lesson that gives an answer must match the task-specific text.
-    /// Objections must too if other objections have become standing notes, because they would distract from
-    /// those.
+    /// Returns the signals that match the task-specific text. Signals that match only the goal and instructions are added at
+    /// half their relevance, unless they are lessons that give an answer. Objections are not added either if some objections
+    /// have become standing notes, because they would distract from those notes.
     fn candidates(
         &self,
         ask: &RecallRequest,
@@ -341,8 +340,8 @@ impl SignalChooser<'_> {
         }
     }
 
-    /// Resamples the listed strategies from their success rates. Subtracts the scope's baseline, so that the samples
-    /// are gains like all others.
+    /// Resamples the strategies that the bundle lists, using their success rates. Subtracts the scope's baseline from each
+    /// sample, so that it is a gain like the samples of all other signals.
     fn sample_strategies(&self, ask: &RecallRequest, choice: &mut SignalChoice, reader: &ReadContext<'_>) {
         let reading = reader.reader(&self.store.replica);
         let default = ModelRouter::new(self.store, reader.view, reader.now).baseline(&ask.scope);
@@ -432,9 +431,9 @@ impl SignalChooser<'_> {
         .then_some(SelectionDecision::TriedElsewhere)
     }
 
-    /// Returns the assumed number of other runs that are trying a new signal: 0 or 1. A recall from a snapshot must not
-    /// depend on which runs are in flight, so it samples instead, letting about [`TRIES_PER_NODE`] of the plan node's
-    /// tasks try the signal.
+    /// Returns how many other runs are assumed to be trying a new signal: 0 or 1. A recall from a snapshot must not depend
+    /// on which runs are in flight. For such a recall, the result is therefore sampled so that about [`TRIES_PER_NODE`] of
+    /// the plan node's tasks try the signal.
     fn concurrent_trials(&self, signal: SignalId, ask: &RecallRequest) -> usize {
         if ask.cut.is_none() {
             return usize::from(self.trials.is_tried_elsewhere(signal, ask.receipt_id));
@@ -587,9 +586,8 @@ impl SignalChooser<'_> {
     }
 }
 
-/// Returns whether a task is a table row. A row has no snapshot, so its seed depends only on its content.
-/// Each run that is shown no lessons must therefore change the next sample, or a recurring row would never be
-/// shown any.
+/// Returns whether a task is a table row. A row has no snapshot, so its seed depends only on its content. Each run that is
+/// shown no lessons must therefore change the next sample. Otherwise a recurring row would never be shown a lesson.
 fn is_table_row(ask: &RecallRequest) -> bool {
     ask.cut.is_none() && ask.shared_text().is_some()
 }

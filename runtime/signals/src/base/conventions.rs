@@ -66,8 +66,8 @@ impl KnowledgeBase {
     /// Migrates the lessons that were active in knowledge format 3, and returns the facts to store. Runs once per
     /// tenant.
     ///
-    /// That format showed an active lesson to every task of its scope, so its evidence becomes evidence for the lesson
-    /// as a convention.
+    /// That format showed an active lesson to every task of its scope, so the lesson's evidence is converted into evidence
+    /// for it as a convention.
     pub fn upgrade_conventions(&mut self, now: u64) -> Vec<Fact> {
         let held = &mut self.store;
         let marker = notes::new_shortlist(ScopeId::UNMATCHED, &[]);

@@ -175,8 +175,8 @@ impl KnowledgeBase {
         self.erase_local_tasks(due, now)
     }
 
-    /// Marks a lesson that an agent proposed for a task that no checker had seen. Only a share of recalls may show it
-    /// until a run succeeds with it.
+    /// Marks a lesson as unchecked: an agent proposed it for a task that no checker had seen. Until a run succeeds with the
+    /// lesson, only a share of recalls may show it.
     pub fn mark_unchecked(&mut self, lesson: SignalId, tenant: u128, now: u64) -> Vec<Fact> {
         Vec::from_iter(self.store.write_note(
             tenant,
@@ -205,8 +205,8 @@ impl KnowledgeBase {
         })
     }
 
-    /// Rejects a correction in `scope` unless it would reach the same tasks as the lesson `old`, which it
-    /// supersedes. Also rejects it if `old` is pinned.
+    /// Rejects a correction in `scope` unless it applies to the same tasks as `old`, the lesson that it supersedes. Also
+    /// rejects the correction if `old` is pinned.
     pub fn check_correction(
         &self,
         old: SignalId,
@@ -234,7 +234,7 @@ impl KnowledgeBase {
         Ok(())
     }
 
-    /// Adds a lesson from a text file. An edit supersedes its parent, or the parent's latest successor.
+    /// Adds a lesson from a text file. An edited lesson supersedes the latest version of the lesson that it was edited from.
     pub(super) fn import_lesson(
         &mut self,
         lesson: &Contribution,
@@ -281,8 +281,7 @@ impl KnowledgeBase {
         Ok(taken)
     }
 
-    /// Retires `old` for a tenant for as long as `new` is not revoked. The new lesson inherits the task links of the
-    /// old one.
+    /// Retires the lesson `old` for a tenant for as long as `new` is not revoked. `new` inherits the task links of `old`.
     pub fn supersede(
         &mut self,
         old: SignalId,

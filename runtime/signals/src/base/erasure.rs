@@ -22,10 +22,10 @@ use crate::facts::replica::notes::{self, ERASURE, EVICTION, TASK};
 /// The content of an eviction note that was written by an erasure.
 const ERASURE_MARKER: u8 = 2;
 
-/// Selects the work whose lessons are erased. All given conditions must hold.
+/// Selects the jobs whose lessons are erased. All given conditions must hold.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ErasureFilter {
-    /// Only the work of this tenant.
+    /// Only the jobs of this tenant.
     pub tenant: Option<TenantId>,
     /// Only these jobs.
     pub jobs: Option<BTreeSet<JobId>>,
@@ -41,7 +41,7 @@ pub type ErasedSignals = BTreeSet<(SignalId, Option<u128>)>;
 pub type TaskErasureMarkers = BTreeSet<(FactOrigin, Vec<u8>)>;
 
 impl ErasureFilter {
-    /// Whether a receipt belongs to the selected work.
+    /// Whether a receipt belongs to a job that this filter selects.
     pub fn covers(&self, receipt: &Receipt) -> bool {
         self.tenant
             .as_ref()
@@ -79,7 +79,7 @@ impl KnowledgeBase {
             .map(|claim| &**claim)
     }
 
-    /// Returns the job IDs of the external agents' recalls that have taught a lesson. Such IDs have no timestamp.
+    /// Returns the job IDs of those recalls by external agents that have taught a lesson. Such IDs contain no timestamp.
     pub fn external_source_jobs(&self, tenant: Option<u128>) -> BTreeSet<JobId> {
         let claims = self
             .claims()
@@ -101,7 +101,8 @@ impl KnowledgeBase {
         tasks.map(|(job, _)| job).chain(born).collect()
     }
 
-    /// Returns the selected work's claims on signals that no other work of the same tenant has taught.
+    /// Returns the claims that the jobs in `teachers` made, omitting signals that another job of the same tenant also
+    /// taught.
     fn exclusive_claims(&self, teachers: &ErasureFilter) -> Vec<&Signal> {
         let is_teacher = teachers.matcher();
         let replica = &self.store.replica;
@@ -133,7 +134,7 @@ impl KnowledgeBase {
         .collect()
     }
 
-    /// Returns the signals that only the selected work has taught, and their descendants.
+    /// Returns the signals that only the jobs in `teachers` have taught, and the descendants of these signals.
     pub fn signals_taught_by(&self, teachers: &ErasureFilter) -> BTreeSet<SignalId> {
         let own: Vec<_> = self
             .exclusive_claims(teachers)
@@ -143,8 +144,8 @@ impl KnowledgeBase {
         lineage::descendants(&self.store.replica, &own)
     }
 
-    /// Erases the signals that only the selected work has taught, and this node's copies of its tasks. Returns the
-    /// facts to store.
+    /// Erases the signals that only the jobs in `teachers` have taught, and this node's copies of those jobs' task texts.
+    /// Returns the facts to store.
     pub fn erase(&mut self, teachers: &ErasureFilter, now: u64) -> Vec<Fact> {
         let replica = &self.store.replica;
         let mut buried: BTreeMap<u128, Vec<SignalId>> = BTreeMap::new();
@@ -220,7 +221,7 @@ impl KnowledgeBase {
             .collect()
     }
 
-    /// Evicts the lessons that still link to a task of the selected work. Call this after every live node has withdrawn
+    /// Evicts the lessons that still link to a task of the jobs in `teachers`. Call this after every live node has withdrawn
     /// its own links.
     pub fn erase_orphaned_tasks(&mut self, teachers: &ErasureFilter, now: u64) -> Vec<Fact> {
         let tasks = self.matching_tasks(teachers).into_iter();
@@ -263,7 +264,7 @@ impl KnowledgeBase {
         facts
     }
 
-    /// Returns whether an erasure has evicted a lesson, and no work has taught it since.
+    /// Returns whether an erasure has evicted a lesson, and the lesson has not been taught again since.
     pub(super) fn was_erased(&self, lesson: SignalId, tenant: u128) -> bool {
         notes::for_lesson(&self.store.replica, EVICTION, lesson, tenant)
             .any(|note| note.content == [ERASURE_MARKER])

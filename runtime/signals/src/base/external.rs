@@ -34,7 +34,7 @@ const OPTIONS_MAX: usize = 256;
 /// An external agent's request, prepared for the knowledge base.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExternalRecall {
-    /// The equivalent request of a job's task.
+    /// The query, expressed as the request that a job's task would make.
     pub request: RecallRequest,
     /// The options that the caller wants to choose between.
     pub options: Vec<String>,
@@ -210,8 +210,8 @@ impl KnowledgeBase {
         }
     }
 
-    /// Screens a checker's report. Returns whether it may count as evidence, and the facts that retract earlier
-    /// reports, by receipt.
+    /// Screens a checker's report. Returns whether the report may count as evidence. Also returns the facts that retract
+    /// earlier reports, grouped by receipt.
     pub fn screen_report(
         &mut self,
         receipt: &Receipt,
@@ -298,7 +298,7 @@ impl KnowledgeBase {
         self.propose_derived(origin, polarity, text, source, None, now)
     }
 
-    /// Like [`Self::propose`], for a lesson that is revoked and erased with its parent.
+    /// Like [`Self::propose`], but the lesson has a parent, and is revoked or erased whenever that parent is.
     pub fn propose_derived(
         &mut self,
         origin: LessonOrigin<'_>,

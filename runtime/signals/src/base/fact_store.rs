@@ -52,9 +52,9 @@ pub struct BuiltinSignal {
 pub struct KnowledgeInit {
     /// The stored facts, in any order.
     pub facts: Vec<Fact>,
-    /// This node's number, which is part of all its origins. It must differ from that of every other node.
+    /// This node's numeric ID, which is part of each of its origins. It must differ from the ID of every other node.
     pub node: u64,
-    /// The incarnation of an origin that has not written yet.
+    /// The incarnation number with which an origin starts if it has not written yet.
     pub inc: u32,
     /// The stored version vector. Without it, a sequence number could be reused.
     pub versions: VersionVector,
@@ -164,7 +164,8 @@ impl FactStore {
         }
     }
 
-    /// Returns the number of changes so far, embeddings included, and how many of them removed or revoked something.
+    /// Returns the number of changes so far, including new embeddings, and the number of those that were removals or
+    /// revocations.
     pub(super) const fn change_counts(&self) -> (u64, u64) {
         let (changes, removals) = self.replica.change_counts();
         (changes + self.search.embedding_count, removals)
@@ -195,8 +196,8 @@ impl FactStore {
         .reader(&self.replica)
     }
 
-    /// Returns the task text that may be linked to `lesson`. It is empty if the task is private but another
-    /// run has shared the lesson, because the text would be replicated with it.
+    /// Returns the task text that may be linked to `lesson`. The text is empty if the task is private but another run has
+    /// shared the lesson, because a linked text would be replicated with the lesson.
     pub(super) fn linkable_task<'a>(&self, run: &'a Receipt, lesson: SignalId, share: Visibility) -> &'a str {
         let may_link =
             share != Visibility::Private || self.replica.claims(lesson).all(|claim| claim.share == share);
@@ -239,7 +240,7 @@ impl FactStore {
         if is_legacy { legacy } else { exact }
     }
 
-    /// Returns the facts that may be shared with a reader who acts for `tenant`.
+    /// Returns the facts that may be shared with a caller who acts for `tenant`.
     pub(super) fn facts_shared_with(&self, tenant: u128) -> Vec<Fact> {
         let tenants = BTreeSet::from([tenant]);
         let groups = BTreeSet::new();
@@ -360,7 +361,7 @@ impl FactStore {
         facts
     }
 
-    /// Returns the numbers of the tenants for which this node has written facts, in ascending order.
+    /// Returns the numeric IDs of the tenants for which this node has written facts, in ascending order.
     pub(super) fn tenant_numbers(&self) -> impl Iterator<Item = u128> {
         self.writers.keys().copied()
     }
@@ -380,7 +381,8 @@ impl FactStore {
         versions
     }
 
-    /// Returns the facts to persist or export: all but the built-in ones, each origin's in write order.
+    /// Returns the facts to persist or export, which are all except the built-in ones. Each origin's facts are in write
+    /// order.
     pub(super) fn facts(&self) -> Vec<Fact> {
         let mut facts: Vec<Fact> = self.replica.facts().collect();
         facts.retain(|fact| fact.origin() != FactOrigin::BUILTIN);
@@ -427,8 +429,8 @@ impl FactStore {
         streams.filter(|origin| origin.node == self.node && *origin != FactOrigin::BUILTIN)
     }
 
-    /// Writes a tombstone for an origin that has equivocated, on behalf of a tenant. Does nothing for this node's own
-    /// origins, or if an equally strong tombstone exists.
+    /// Writes a tombstone, on behalf of a tenant, for an origin that has equivocated (written conflicting facts). Does
+    /// nothing for this node's own origins, or if an equally strong tombstone exists.
     pub(super) fn tombstone_equivocator(
         &mut self,
         origin: FactOrigin,
@@ -452,7 +454,6 @@ impl FactStore {
         self.write_tombstones(&[tomb], tenant).pop()
     }
 
-    /// Makes the writers use only sequence numbers above `count`.
     pub(super) fn set_seq_floor(&mut self, count: u64) {
         self.seq_floor = count;
         for writer in self.writers.values_mut() {
@@ -460,8 +461,8 @@ impl FactStore {
         }
     }
 
-    /// Starts a new incarnation if `seen`, the stamp of one of this node's own facts, is ahead of the writer. This
-    /// means that the node has lost its latest writes.
+    /// Starts a new incarnation if `seen` is ahead of the writer's stamp. `seen` is the stamp of one of this node's own
+    /// facts, so it can only be ahead if the node has lost its latest writes.
     fn bump_incarnation(&mut self, tenant: u128, seen: Stamp) {
         let (writer, _) = self.writer_for(tenant);
         if seen > writer.stamp {
@@ -539,7 +540,7 @@ impl FactStore {
         })
     }
 
-    /// Returns the scope if it is known, or else its nearest known ancestor.
+    /// Returns the scope if it is known, and otherwise its nearest known ancestor.
     pub(super) fn known_scope(&self, scope: &ScopePath) -> ScopeId {
         let known = scope
             .lineage()

@@ -1,7 +1,7 @@
 //! Learning from the outcomes of runs, and from signals that people and agents contribute.
 //!
-//! A signal's evidence comes from the outcomes of the runs that used it, and never from a run's own report. The task
-//! that proposed a lesson is not evidence for it, and that task's whole job is not evidence for a strategy.
+//! A signal's evidence comes from the outcomes of the runs that used it, and never from a run's own report. A lesson gets no
+//! evidence from the task that proposed it, and a strategy gets none from the job that proposed it.
 
 use anthill_contracts::id::{JobId, ScopePath, SignalId};
 use anthill_contracts::knowledge::recall::RunReport;
@@ -72,7 +72,7 @@ pub struct Contribution {
     /// The kind of task that it applies to.
     pub scope: ScopePath,
     pub proposal: Proposal,
-    /// The number of the tenant that contributes it.
+    /// The numeric ID of the tenant that contributes it.
     pub tenant: u128,
     /// The audience that it may be shared with.
     pub share: Visibility,
@@ -144,7 +144,7 @@ impl Learner<'_> {
         concluded
     }
 
-    /// Credits a run and returns its baseline. First discounts the affected evidence cells to the agreed
+    /// Credits a run and returns its baseline. Before that, discounts any affected evidence cell that predates the agreed
     /// regime. Afterwards, votes for a new regime if one of the run's signals has drifted.
     fn credit_run(
         &mut self,
@@ -475,8 +475,8 @@ impl Learner<'_> {
     }
 }
 
-/// Whether `run` itself proposed `signal`, and so is not evidence for it. A lesson is attributed only to its
-/// task, and an action or an external run's lesson to the whole job.
+/// Whether `run` itself proposed `signal`, and so is not evidence for it. For a lesson, only the proposing task counts as
+/// the proposer. For an action, or if the run is an external agent's, the whole job does.
 fn is_proposed_by(signal: &Signal, run: &Receipt) -> bool {
     signal.born_in == Some(run.job_id)
         && (signal.body.text().is_none()

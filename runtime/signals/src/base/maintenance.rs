@@ -1,4 +1,4 @@
-//! Periodic maintenance: rebuilds views, drops decayed evidence and renews aging notes.
+//! Periodic maintenance: rebuilds each tenant's beliefs, drops decayed evidence and renews aging notes.
 //!
 //! This requires a scan of all facts, which takes a second at 150,000 evidence cells. A small base scans in
 //! [`KnowledgeBase::tick`]. A large one hands a copy to a [`MaintenanceScan`], which runs elsewhere while the base keeps serving
@@ -25,7 +25,7 @@ pub struct TickReport {
     pub dropped: usize,
 }
 
-/// A background maintenance scan: a copy of the knowledge base, and the tenants to compute views for.
+/// A background maintenance scan. It holds a copy of the knowledge base, and the tenants whose beliefs it computes.
 pub struct MaintenanceScan {
     copy: KnowledgeBase,
     tenants: Vec<u128>,
@@ -36,12 +36,12 @@ pub struct MaintenanceScan {
 #[derive(Default)]
 pub struct ScanFindings {
     expiry_candidates: ExpiryCandidates,
-    /// Each tenant's view.
+    /// Each tenant's recomputed beliefs.
     views: Vec<BeliefCache>,
 }
 
 impl MaintenanceScan {
-    /// Scans all facts for decayed entries, and computes the tenants' views.
+    /// Scans all facts for decayed entries, and computes the tenants' beliefs.
     pub fn run(&self) -> ScanFindings {
         let held = &self.copy.store;
         ScanFindings {
@@ -97,7 +97,7 @@ impl KnowledgeBase {
         MaintenanceScan { copy, tenants, now }
     }
 
-    /// Completes a tick from a scan's findings, and returns the facts to persist. Leaves the replaced views in
+    /// Completes a tick from a scan's findings, and returns the facts to persist. Moves the old `BeliefCache` values into
     /// `findings`, because they are slow to drop.
     pub fn finish_scan(&mut self, findings: &mut ScanFindings, now: u64) -> Vec<Fact> {
         self.store

@@ -34,8 +34,8 @@ struct Mistake {
     tasks: u32,
 }
 
-/// Returns a hash of the mistake that a lesson describes, ignoring numbers and the names and quoted values that occur
-/// in its task.
+/// Returns a hash of the mistake that a lesson describes. The hash ignores numbers, and any names and quoted values that
+/// also occur in `task`.
 pub(super) fn mistake_pattern(lesson: &Signal, task: &str) -> Option<u32> {
     let text = lesson.body.text()?;
     let mistake = match text.strip_prefix(TOOL_PREFIX) {
@@ -101,9 +101,9 @@ pub(super) fn count_mistake(
 
 /// Returns the standing notes that a task can use, the most frequent mistake first.
 ///
-/// After them come repaired objections that are too rare to qualify but resemble a recurring one. A note
-/// keeps such variants from ever recurring, yet a model generalizes much better from several instances of a
-/// mistake than from one.
+/// They are followed by repaired objections that are too rare to qualify but resemble a recurring one. Such variants would
+/// never qualify, because the standing note prevents them from recurring. They are included because a model generalizes much
+/// better from several instances of a mistake than from one.
 pub(super) fn standing_notes<'a>(
     held: &'a FactStore,
     view: &BeliefCache,

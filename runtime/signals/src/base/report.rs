@@ -1,6 +1,6 @@
 //! Reports for people: signal lists, histories and statistics, as plain data.
 //!
-//! Reports compute their own view of the facts and change nothing, so they can also be made alongside a running node.
+//! Reports compute their own beliefs from the facts and change nothing, so they can also be made alongside a running node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,7 +66,8 @@ struct EvidenceTotals {
 }
 
 impl EvidenceTotals {
-    /// Returns the gain over `runs` other runs with a total of `score`, or `None` if either side has no runs.
+    /// Returns the gain relative to a comparison group of `runs` runs whose scores sum to `score`. Returns `None` if either
+    /// group has no runs.
     fn gain_over(&self, runs: f64, score: f64) -> Option<Interval> {
         let treated = GroupSample {
             runs: self.n,
@@ -87,7 +88,7 @@ impl EvidenceTotals {
     }
 }
 
-/// Builds reports from one tenant's view at one time.
+/// Builds reports from one tenant's beliefs at one point in time.
 pub(super) struct ReportBuilder<'a> {
     store: &'a FactStore,
     counts: KnowledgeCounters,
@@ -96,7 +97,7 @@ pub(super) struct ReportBuilder<'a> {
 }
 
 impl<'a> ReportBuilder<'a> {
-    /// Computes a fresh view for `tenant`.
+    /// Computes fresh beliefs for `tenant`.
     pub(super) fn new(store: &'a FactStore, counts: KnowledgeCounters, tenant: u128, now: u64) -> Self {
         Self {
             store,
@@ -106,7 +107,7 @@ impl<'a> ReportBuilder<'a> {
         }
     }
 
-    /// Lists every signal: the active ones first, then by the lower bound of the gain, descending.
+    /// Lists the active signals, then all others. Each group is sorted by the lower bound of the gain, highest first.
     pub(super) fn list(&self) -> Vec<SignalRow> {
         let mut rows: Vec<SignalRow> = self
             .store
@@ -162,8 +163,7 @@ impl<'a> ReportBuilder<'a> {
         })
     }
 
-    /// Returns statistics of the knowledge base. A signal's state is taken from `known`, or else computed for this
-    /// tenant.
+    /// Returns statistics of the knowledge base. Signal states that are missing from `known` are computed for this tenant.
     pub(super) fn stats(&self, known: &BTreeMap<SignalId, SignalState>) -> KnowledgeBaseStats {
         // Reads only the keys, because a node computes these statistics every few seconds and would otherwise copy
         // every fact.
@@ -271,7 +271,6 @@ impl<'a> ReportBuilder<'a> {
         ModelRouter::new(self.store, &self.view, self.now).models(ask)
     }
 
-    /// Returns the rows of these signals, in the same order.
     pub(super) fn rows(&self, signals: impl Iterator<Item = SignalId>) -> Vec<SignalRow> {
         let known = signals.filter_map(|signal| self.store.replica.signal(signal));
         known.map(|signal| self.signal_row(signal)).collect()

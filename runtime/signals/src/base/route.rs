@@ -36,7 +36,7 @@ const SOURCE: &str = "routing";
 /// Number of simulated tasks from which each model's share is estimated.
 const SIMULATED_TASKS: u32 = 400;
 
-/// The model chosen for a run, with its exposure and the recall request adjusted to it.
+/// The model chosen for a run. Includes the exposure of its routing signal, and the recall request adjusted to the model.
 pub(super) struct RoutedModel {
     pub(super) exposure: Exposure,
     pub(super) model: ModelName,
@@ -44,7 +44,7 @@ pub(super) struct RoutedModel {
     pub(super) request: RecallRequest,
 }
 
-/// Returns the ID and the scope of the signal that chooses `model` for the tasks of `scope`.
+/// Returns the ID and the scope of the routing signal that represents `model` for the tasks of `scope`.
 fn choice_signal(model: &ModelName, scope: &ScopePath) -> (SignalId, ScopePath) {
     let top = scope.lineage().last().unwrap_or_else(|| scope.clone());
     let id = dedup::signal_id(&top, Polarity::Do, &route::choice_body(model));
@@ -58,7 +58,7 @@ pub(super) fn choice_signals(ask: &RecallRequest) -> impl Iterator<Item = Signal
         .map(|option| choice_signal(&option.model, &ask.scope).0)
 }
 
-/// Chooses models from one tenant's view of the evidence.
+/// Chooses models based on one tenant's beliefs.
 pub(super) struct ModelRouter<'a> {
     store: &'a FactStore,
     view: &'a BeliefCache,
@@ -251,8 +251,8 @@ pub(super) fn known_models(held: &FactStore, scope: &ScopePath) -> Vec<(ModelNam
     known
 }
 
-/// Records a run's token usage for each measured signal that it followed and, for its model choice, whether the work
-/// was rejected.
+/// Records a run's token usage for each measured signal that the run followed. For the signal that chose the model, also
+/// records whether the work was rejected.
 pub(super) fn record_usage(
     held: &mut FactStore,
     run: &RunReport,
@@ -298,7 +298,7 @@ pub(super) fn to_millionths(mean: f64) -> i32 {
     (mean.clamp(-1.0, 1.0) * 1e6).round() as i32
 }
 
-/// Returns the request as it would be with this model.
+/// Returns a copy of the request with this model's bundle class, attributes and schemas.
 fn request_for_model(ask: &RecallRequest, option: &ModelOption) -> RecallRequest {
     let mut state = ask.state.clone();
     state.extend(option.state.clone());

@@ -5,9 +5,9 @@
 //! [`UndoLog`](crate::facts::replica::UndoLog)), and copies nothing. Revocations and observed harm apply at once,
 //! regardless of the snapshot.
 //!
-//! Trust and pooling are estimated from all evidence ([`BeliefCache`]). Once there is much evidence,
-//! successive snapshots share these estimates, as the live views do. Each snapshot records the replica
-//! version that its estimates came from, so that a restarted node computes the same ones.
+//! Trust and pooling are estimated from all evidence ([`BeliefCache`]). Once there is much evidence, successive snapshots
+//! share these estimates, as live recalls do. Each snapshot records the replica version that its estimates came from, so
+//! that a restarted node computes the same ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,17 +32,17 @@ use crate::facts::replica::UndoLog;
 /// Maximum time for which new jobs reuse a snapshot while nothing is learned.
 const REUSE_MS_MAX: u64 = 60 * 60 * 1000;
 
-/// Up to this many evidence cells, every snapshot gets fresh estimates.
+/// If the replica has at most this many evidence cells, every snapshot gets freshly computed beliefs.
 const FRESH_CELLS_MAX: u64 = 128;
 
-/// Shared estimates are recomputed once the number of changes reaches the cell count divided by this, which
-/// limits their amortized cost.
+/// Snapshots share their beliefs until the replica has had one change per this many evidence cells. This limits the
+/// amortized cost of recomputing the beliefs.
 const CELLS_PER_CHANGE: u64 = 4;
 
-/// Maximum number of cached views per tenant. Others are recomputed on demand.
+/// Maximum number of cached `BeliefCache` values per tenant. Others are recomputed on demand.
 const VIEWS_PER_TENANT_MAX: usize = 16;
 
-/// The replica version and the time from which a snapshot's view is computed.
+/// The replica version and the time from which a snapshot's beliefs are computed.
 type ViewSource = (u64, Timestamp);
 
 /// A job's snapshot of the knowledge.
@@ -56,22 +56,22 @@ pub struct KnowledgeSnapshot {
     builtins: Digest,
 }
 
-/// The latest snapshot. The version of its view stays pinned, so that the next snapshot can share the view.
+/// The latest snapshot. The replica version behind its beliefs stays readable, so that the next snapshot can share them.
 #[derive(Clone, Copy)]
 struct LatestSnapshot {
     snapshot: KnowledgeSnapshot,
     /// The replica's change counts at the snapshot.
     changes: (u64, u64),
-    /// The replica's change count at the version of the snapshot's view.
+    /// The replica's change count at the version from which the snapshot's beliefs are computed.
     view_changes: u64,
 }
 
-/// The latest snapshot, and the cached views of snapshots by tenant.
+/// The latest snapshot, and each tenant's cached beliefs for snapshots.
 #[derive(Default)]
 pub(super) struct SnapshotCache {
     newest: Option<LatestSnapshot>,
     views: BTreeMap<u128, BTreeMap<ViewSource, BeliefCache>>,
-    /// The number of removals from the replica that the views reflect.
+    /// The number of removals from the replica that the cached beliefs reflect.
     removals: u64,
 }
 
@@ -129,13 +129,13 @@ impl KnowledgeBase {
         self.history().pin(snapshot.view.0);
     }
 
-    /// Unpins a snapshot.
     pub fn release(&mut self, snapshot: &KnowledgeSnapshot) {
         self.history().unpin(snapshot.version);
         self.unpin_view(snapshot.view);
     }
 
-    /// Converts the full copies of knowledge format 1, oldest first, into snapshots that are not pinned yet.
+    /// Converts the snapshots of knowledge format 1, which were full copies of the facts. `copies` must be ordered oldest
+    /// first. The resulting snapshots are not pinned yet.
     pub fn import_copies(&mut self, copies: Vec<(SnapshotRef, Vec<Fact>)>) -> Vec<KnowledgeSnapshot> {
         let mut snapshots = Vec::new();
         for (cut, _) in &copies {

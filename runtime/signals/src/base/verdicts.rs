@@ -71,8 +71,8 @@ impl KnowledgeBase {
         Ok((lesson, facts))
     }
 
-    /// Discards a lesson's evidence but retains its task links. All tasks with the same answer share one lesson, so its
-    /// quarantine would otherwise hide every later correction to that answer.
+    /// Discards a lesson's evidence but retains its task links. This is needed because all tasks with the same answer share
+    /// one lesson, so quarantining that lesson would hide every later correction to the answer.
     fn reset_evidence(
         &mut self,
         lesson: &Contribution,
@@ -94,7 +94,8 @@ impl KnowledgeBase {
         Ok(facts)
     }
 
-    /// Returns a time after the latest eviction of a lesson. The clock of the node that evicted it may be ahead.
+    /// Returns a time after the latest eviction of a lesson. `now` may be too early, because the evicting node's clock may
+    /// be ahead.
     fn time_after_eviction(&self, lesson: SignalId, tenant: u128, now: u64) -> u64 {
         let evicted = self.store.replica.evicted_at(lesson, tenant);
         evicted.map_or(now, |at| now.max(at + 1))
@@ -109,8 +110,8 @@ impl KnowledgeBase {
             && !pins::is_pinned(replica, tenant, lesson)
     }
 
-    /// Unlinks the lesson of a replaced verdict from its task, and evicts it if nothing else teaches it. It is not
-    /// revoked, because it could then not be taught again.
+    /// Unlinks the lesson of a replaced verdict from its task, and evicts the lesson if nothing else teaches it. The lesson
+    /// is not revoked, because a revoked lesson cannot be taught again.
     pub fn remove_verdict_lesson(&mut self, receipt: &Receipt, lesson: SignalId, now: u64) -> Vec<Fact> {
         let tenant = FactOrigin::tenant_number(&receipt.tenant);
         let mut facts = self.unlink_task(lesson, tenant, receipt.task_text().unwrap_or_default(), now);
@@ -172,7 +173,7 @@ impl KnowledgeBase {
         writer.write_extension(replica, revision_note(receipt.receipt_id, content), now)
     }
 
-    /// Returns the revised outcomes of a run, each with the number of its node.
+    /// Returns the revised outcomes of a run, each with the numeric ID of the node that revised it.
     pub fn revisions(
         &self,
         tenant: &TenantId,
@@ -195,8 +196,8 @@ impl KnowledgeBase {
     }
 }
 
-/// Returns the text to store for a verdict. Rejects a right answer that sanitizing would alter, or whose task
-/// has no words to find it by.
+/// Returns the text to store for a verdict. Rejects a right answer if sanitizing would alter it, or if its task has no words
+/// by which a search could find it.
 fn verdict_text(receipt: &Receipt, text: &str, share: Visibility) -> Result<String, SignalRejection> {
     let masked = sanitize::clean_lesson(text)?;
     if let Some(answer) = parse_right_answer(&masked) {

@@ -1,8 +1,8 @@
-//! A cache of each tenant's view (its beliefs about the facts), which expires after [`VIEW_TTL_MS`].
+//! Caches each tenant's view, meaning its `BeliefCache`. A view expires after [`VIEW_TTL_MS`].
 //!
-//! Evidence is read from the facts, not from the view. A view only tracks which keys have evidence. New keys
-//! are added to it at once, so evidence from another node counts for the next run. Trust and caps change only
-//! when the view is rebuilt.
+//! Evidence is read from the facts, not from the view. A view only tracks which cell keys have evidence. New keys are added
+//! to it at once, so evidence from another node counts for the next run. Trust and caps change only when the view is
+//! rebuilt.
 
 use std::collections::BTreeMap;
 
@@ -10,30 +10,30 @@ use super::fact_store::FactStore;
 use crate::beliefs::view::BeliefCache;
 use crate::facts::fact::Fact;
 
-/// The time to live of a cached view.
+/// The time to live of a cached `BeliefCache`.
 pub const VIEW_TTL_MS: u64 = 10_000;
 
-/// The time to live of a view that a background scan computed. A recall has to rebuild the view only if no
-/// scan covers its tenant within this time.
+/// The time to live of a `BeliefCache` that a background scan computed. A recall has to rebuild it only if no scan covers
+/// its tenant within this time.
 const SCANNED_VIEW_TTL_MS: u64 = 5 * 60 * 1000;
 
-/// The cached views of the tenants.
+/// The `BeliefCache` of each tenant.
 #[derive(Default)]
 pub(super) struct ViewCache {
-    /// Each view with its expiry time.
+    /// Each tenant's beliefs, with their expiry time.
     by_tenant: BTreeMap<u128, (u64, BeliefCache)>,
-    /// The evidence that arrived after the running scan started. `None` if no scan is running, or if the facts have
-    /// changed too much to use its views.
+    /// The evidence that arrived after the running scan started. `None` if no scan is running, or if the facts have changed
+    /// too much for the scan's results to be used.
     missed: Option<Vec<Fact>>,
 }
 
 impl ViewCache {
-    /// Returns a tenant's cached view, even if it has expired.
+    /// Returns a tenant's cached beliefs, even if they have expired.
     pub(super) fn get(&self, tenant: u128) -> Option<&BeliefCache> {
         self.by_tenant.get(&tenant).map(|(_, view)| view)
     }
 
-    /// Rebuilds a tenant's view if it is missing or has expired.
+    /// Rebuilds a tenant's beliefs if they are missing or have expired.
     pub(super) fn refresh(&mut self, held: &FactStore, tenant: u128, now: u64) {
         if self
             .by_tenant
@@ -44,7 +44,6 @@ impl ViewCache {
         }
     }
 
-    /// Rebuilds a tenant's view unconditionally.
     pub(super) fn rebuild(&mut self, held: &FactStore, tenant: u128, now: u64) {
         self.insert(
             tenant,
@@ -53,7 +52,7 @@ impl ViewCache {
         );
     }
 
-    /// Updates every view with the keys and votes of newly merged facts.
+    /// Updates every tenant's beliefs with the cell keys and votes of newly merged facts.
     pub(super) fn apply_facts(&mut self, held: &FactStore, news: &[Fact], now: u64) {
         for (_, view) in self.by_tenant.values_mut() {
             update_view(view, held, news, now);
@@ -64,8 +63,8 @@ impl ViewCache {
         }
     }
 
-    /// Postpones the expiry of the current views until a scan replaces them, and starts recording the
-    /// evidence that the scan misses.
+    /// Postpones the expiry of the cached beliefs until a scan replaces them. Also starts recording the evidence that
+    /// arrives during the scan.
     pub(super) fn prepare_for_scan(&mut self, now: u64) {
         self.missed = Some(Vec::new());
         for (expiry, view) in self.by_tenant.values_mut() {
@@ -73,7 +72,7 @@ impl ViewCache {
         }
     }
 
-    /// Swaps a scan's views with the current ones. Returns `false` and changes nothing if the scan's views are
+    /// Swaps the cached beliefs with those that a scan computed. Returns `false` and changes nothing if the scan's are
     /// outdated.
     pub(super) fn swap<'a>(
         &mut self,
@@ -95,7 +94,8 @@ impl ViewCache {
         true
     }
 
-    /// Removes a view and its expiry time, so that it can be modified while facts are written.
+    /// Removes and returns a tenant's beliefs and their expiry time, so that the caller can modify them while it writes
+    /// facts.
     pub(super) fn take(&mut self, tenant: u128) -> Option<(u64, BeliefCache)> {
         self.by_tenant.remove(&tenant)
     }
@@ -104,7 +104,7 @@ impl ViewCache {
         self.by_tenant.insert(tenant, (expiry, view));
     }
 
-    /// Drops every view, after a change to the facts that must take effect at once.
+    /// Drops all cached beliefs. Call this after a change to the facts that must take effect at once.
     pub(super) fn clear(&mut self) {
         *self = Self::default();
     }

@@ -21,12 +21,12 @@ use crate::params::Params;
 /// The cap on one origin's z-score, as a multiple of the required mean.
 const Z_CAP_FACTOR: f64 = 2.0;
 
-/// The floor on the required mean z-score. In a large fleet a lower mean would be significant, but dishonest
-/// origins and a little bad luck could reach it. Even if a third of the origins are dishonest, the others
+/// Lower bound on the mean z-score that raises the alarm. In a large fleet a lower mean would be significant, but dishonest
+/// origins and a little bad luck could reach it. With this bound, even if a third of the origins are dishonest, the others
 /// must average half of this value.
 const MEAN_Z_MIN: f64 = 0.9;
 
-/// The shortfall of a scope's recent runs against its earlier ones, and its sampling variance.
+/// The amount by which a scope's recent runs scored below its earlier ones, and the sampling variance of that amount.
 #[derive(Debug, Clone, Copy, Default)]
 struct RecentLoss {
     sum: f64,
@@ -35,8 +35,8 @@ struct RecentLoss {
 
 type LossesByScope = BTreeMap<ScopeId, Vec<(FactOrigin, RecentLoss)>>;
 
-/// Whether the alarm is raised, judging by the trusted origins of the reader's tenant. One scope alone never raises it,
-/// because a change there shows in the scope's own signals.
+/// Whether the alarm is raised, judging by the trusted origins of the local tenant. One scope alone never raises the alarm,
+/// because a change in one scope shows up as drift of that scope's signals.
 pub fn is_raised(
     replica: &Replica,
     own: FactOrigin,
@@ -59,7 +59,7 @@ pub fn is_raised(
     is_significant(&losses, None, params) && scopes.all(|scope| is_significant(&losses, Some(*scope), params))
 }
 
-/// Returns the scopes without descendants. The sums of their ancestors contain the same runs.
+/// Returns the scopes that have no descendants. Other scopes are omitted because their sums contain the same runs.
 fn leaf_scopes(replica: &Replica) -> BTreeSet<ScopeId> {
     let mut scopes: BTreeSet<ScopeId> = replica.scopes_with_evidence().collect();
     let paths: Vec<_> = scopes

@@ -100,7 +100,7 @@ struct TreatmentSums {
 /// The differences between the two arms, summed over strata.
 #[derive(Debug, Clone, Copy, Default)]
 struct StratifiedDifference {
-    /// The sum, over untreated runs, of the treated mean minus the run's outcome.
+    /// The sum of the differences between the treated runs' mean and each untreated run's outcome.
     sum: f64,
     /// The variance of `sum`.
     variance: f64,
@@ -156,7 +156,6 @@ impl TreatmentSums {
 }
 
 impl StratifiedDifference {
-    /// Adds one stratum.
     fn add(&mut self, arms: &TreatmentSums) {
         let without = arms.without_n;
         self.sum += without * arms.with_y / arms.with_n - arms.without_y;
@@ -236,7 +235,7 @@ pub fn gain(
     }
 }
 
-/// The runs of one scope, and the totals of their shown and withheld signals.
+/// One scope's outcome sums, counted per run (`runs`) and per shown or withheld signal (`exposures`).
 #[derive(Debug, Clone, Copy, Default)]
 struct ScopeArms {
     runs: TreatmentSums,
@@ -248,12 +247,12 @@ impl ScopeArms {
         self.runs.with_n >= RUNS_MIN && self.exposures.with_n >= RUNS_MIN
     }
 
-    /// Returns the total that this scope's withheld signals would have added, if each adds `odds` log odds.
+    /// Returns the total outcome that this scope's withheld signals would have added, if each adds `odds` log odds.
     fn withheld_gain(&self, odds: f64) -> f64 {
         self.exposures.without_n * probability_drop(self.exposures.treated_mean(), odds)
     }
 
-    /// Returns the total that this scope's runs would lose without any signal, if each signal adds `odds` log odds.
+    /// Returns the total outcome that this scope's runs would lose without signals, if each signal adds `odds` log odds.
     fn total_gain(&self, odds: f64) -> f64 {
         let signals = self.exposures.with_n / self.runs.with_n;
         self.runs.with_n * probability_drop(self.runs.treated_mean(), signals * odds)
@@ -385,7 +384,7 @@ fn parent(replica: &Replica, scope: ScopeId) -> Option<ScopeId> {
     Some(ScopeId::from_path(&replica.scope_path(scope)?.parent()?))
 }
 
-/// Returns every key that has evidence, sorted.
+/// Returns every `CellKey` that has evidence, sorted.
 fn sorted_keys(replica: &Replica) -> Vec<CellKey> {
     let mut keys: Vec<CellKey> = replica.signal_keys().copied().collect();
     keys.sort_unstable();

@@ -10,7 +10,7 @@ use crate::beliefs::evidence::SignalEvidence;
 use crate::beliefs::view::EvidenceReader;
 use crate::facts::fact::ScopeId;
 
-/// Minimum number of recent runs of the siblings for the test.
+/// Minimum number of recent runs that a drifted signal's siblings must have before the scope is tested for a change.
 const RUNS_MIN: f64 = 2.0;
 
 /// The cooldown after a scope change, so that one change is detected only once: the scope is not tested again until its
@@ -18,16 +18,16 @@ const RUNS_MIN: f64 = 2.0;
 /// follow, and seven to ten if runs continue at the same rate.
 const COOLDOWN_RATIO: f64 = 8.0;
 
-/// The amount by which a sibling's recent outcomes fall short of the prediction from its earlier runs, and its sampling
-/// variance.
+/// The amount by which a signal's recent outcomes fall short of what its earlier runs predict, and the sampling variance of
+/// that amount.
 struct Shortfall {
     runs: f64,
     sum: f64,
     variance: f64,
 }
 
-/// Whether a scope has changed: the siblings of a recently drifted signal, or all signals during an alarm, do
-/// significantly worse than before.
+/// Whether a scope has changed. This is the case if one of its signals has recently drifted and the others do significantly
+/// worse than before. During a drift alarm, no signal needs to have drifted first.
 pub fn has_scope_changed(reader: &EvidenceReader<'_>, scope: ScopeId) -> bool {
     let view = reader.context.view;
     let was_cut = |signal| {
@@ -69,14 +69,14 @@ pub fn has_scope_changed(reader: &EvidenceReader<'_>, scope: ScopeId) -> bool {
     total(|one| one.runs) >= RUNS_MIN && deviation > reader.context.params.turn_z
 }
 
-/// Whether a drifted signal was discounted within about two fast half-lives. Discounting leaves the slow sums equal to
-/// the fast ones. The fast ones then decay much sooner, so the ratio indicates the elapsed time.
+/// Whether a drifted signal was discounted within about two fast half-lives. Discounting sets the slowly decaying sums equal
+/// to the quickly decaying ones, so the ratio between them indicates the time since then.
 pub(super) fn was_recently_discounted(fast: SignalEvidence, slow: SignalEvidence) -> bool {
     fast.n > 0.0 && slow.n < 4.0 * fast.n
 }
 
-/// Returns the shortfall of one sibling. Returns `None` if it has no recent runs, or fewer earlier runs than `runs_min`
-/// or than twice its recent runs.
+/// Returns the `Shortfall` of one signal. Returns `None` if the signal has no recent runs. Also returns `None` unless its
+/// earlier runs number at least `runs_min` and at least twice its recent runs.
 fn shortfall(fast: SignalEvidence, slow: SignalEvidence, runs_min: f64) -> Option<Shortfall> {
     let old = slow.without(fast);
     if fast.n <= 0.0 || old.n < runs_min.max(2.0 * fast.n) {

@@ -18,7 +18,7 @@ use crate::params::Params;
 /// The number of harm incidents at which a signal is quarantined, or its trial as a convention ends.
 pub const HARM_MAX: u32 = 2;
 
-/// Maximum weight, in runs, of each group per origin, so that old evidence can be overturned.
+/// Maximum weight, in runs, of one origin's shown or withheld group. The limit lets new evidence overturn old evidence.
 const WINDOW_RUNS: f64 = 128.0;
 
 /// The prior standard deviation of a lesson's effect.
@@ -46,7 +46,7 @@ pub enum LessonRole {
 }
 
 impl LessonRole {
-    /// Returns the key of a lesson's comparison in this role.
+    /// Returns the `CellKey` under which a lesson's `Contrast` is stored for this role.
     pub fn key(self, signal: SignalId) -> CellKey {
         let scope = match self {
             Self::Match => ScopeId::MATCHED,
@@ -117,8 +117,8 @@ impl Contrast {
         sum
     }
 
-    /// Reads a lesson's comparison in the convention role. While that has too few runs, adds the comparison
-    /// in the match role if the lesson is widespread.
+    /// Reads a lesson's comparison in the convention role. If that comparison has too few runs and the lesson matches many
+    /// tasks of its kind, also adds the comparison in the match role.
     pub fn read_as_convention(reader: &EvidenceReader<'_>, lesson: SignalId) -> Self {
         let own = Self::read(reader, lesson, LessonRole::Convention);
         if own.is_measured() || !is_widespread(reader, lesson) {
@@ -155,8 +155,8 @@ impl Contrast {
         }
     }
 
-    /// Returns the gain that justifies a slot in every prompt of a large kind. It is smaller if the success rate is
-    /// already high.
+    /// Returns the gain that justifies adding a lesson to every prompt for a kind of task that has many lessons. The
+    /// required gain is smaller if the success rate is already high.
     pub fn worthwhile_gain(&self) -> f64 {
         HARM_MARGIN
             .min((1.0 - self.with.plus(self.without).mean().unwrap_or(0.0)) / 4.0)
@@ -207,8 +207,9 @@ pub fn is_widespread(reader: &EvidenceReader<'_>, lesson: SignalId) -> bool {
     })
 }
 
-/// Adds a run with the outcome `y` to a comparison. `propensity` was the probability of showing the lesson. Instead of
-/// advantages, `adv` sums `y(1 - y)`: the amount by which graded scores vary less than pass/fail outcomes.
+/// Adds a run with the outcome `y` to a comparison. `propensity` was the probability of showing the lesson. In these cells,
+/// `adv` does not sum advantages. It sums `y(1 - y)`, which measures how much less graded scores vary than pass/fail
+/// outcomes.
 pub fn record_run(cell: &mut EvidenceCell, is_shown: bool, propensity: f64, y: f64) {
     let other_choice = if is_shown { 1.0 - propensity } else { propensity };
     let weight = other_choice / propensity.max(1.0 - propensity);

@@ -58,8 +58,8 @@ pub struct LessonUse {
 }
 
 impl LessonUse {
-    /// Returns whether the run counts toward the lesson's shown-versus-withheld comparison. For a match, it
-    /// does only while the lesson is withheld at a significant rate.
+    /// Returns whether the run counts toward the lesson's shown-versus-withheld comparison. If the lesson matched the task,
+    /// the run counts only if the lesson had a significant chance of being withheld.
     fn is_compared(self) -> bool {
         self.role == LessonRole::Convention || self.propensity < 0.95
     }
@@ -132,7 +132,7 @@ pub fn debias_outcome(y: f64, class: EvidenceClass) -> f64 {
     (y.clamp(0.0, 1.0) - flip) / (1.0 - 2.0 * flip)
 }
 
-/// Returns the latest outcome from the most reliable class of reporter. It is marked as harmful if any outcome is.
+/// Returns the latest outcome from the most reliable class of reporter. The result is marked harmful if any outcome is.
 pub fn most_reliable_outcome(outcomes: &[ScoredOutcome]) -> Option<ScoredOutcome> {
     let mut best = outcomes
         .iter()

@@ -1,12 +1,12 @@
-//! Evidence: the weighted and decayed sums over all origins at one key. Every estimate starts from these.
+//! Evidence: the weighted and decayed sums over all origins for one `CellKey`. Every estimate starts from these.
 //!
 //! Weights and sums are integers, so the order of origins does not matter, and equal facts give equal results on every
 //! node. Only the last step, a cap on remote evidence, uses floating point. A running sum that each merge updates is
 //! not used, because with decay it would depend on the order of arrival.
 //!
-//! All origins of a key are summed. Summing only the 64 with the most runs would make a read with eight
-//! origins a tenth slower. It would also matter only for keys with more than 64 origins, whose sums are
-//! already limited by the caps on remote evidence.
+//! All origins of a key are summed. Summing only the 64 origins with the most runs would slow down a read with eight origins
+//! by a tenth. Such a limit would also matter only for keys with more than 64 origins, whose sums are already limited by the
+//! caps on remote evidence.
 
 use anthill_contracts::knowledge::signal::{BundleClass, FactOrigin};
 
@@ -26,8 +26,8 @@ pub struct SignalEvidence {
     pub adv: f64,
 }
 
-/// Returns the weight, in Q16.16, of evidence from the bundle class `of` for a run of the class `here`. It is 1 if they
-/// are equal.
+/// Returns how much evidence from the bundle class `of` counts for a run of the class `here`, in Q16.16. The weight is 1 if
+/// the classes are equal.
 pub fn bundle_weight(of: BundleClass, here: BundleClass, params: &Params) -> i64 {
     if of == here {
         fixed::ONE
@@ -38,7 +38,7 @@ pub fn bundle_weight(of: BundleClass, here: BundleClass, params: &Params) -> i64
     }
 }
 
-/// Returns the evidence at a key, decayed to `now`. `weight` gives the trust in an origin, in Q16.16.
+/// Returns the evidence for a `CellKey`, decayed to `now`. `weight` gives the trust in an origin, in Q16.16.
 ///
 /// The sums are integers, so the order of origins does not matter.
 pub fn read_at(
@@ -95,7 +95,6 @@ impl SignalEvidence {
         (self.n > 0.0).then(|| (self.y / self.n).clamp(0.0, 1.0))
     }
 
-    /// Returns the sum of both.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         Self {

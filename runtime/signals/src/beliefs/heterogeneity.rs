@@ -18,7 +18,7 @@ use crate::params::Params;
 /// Minimum number of runs in an origin's evidence cell for its mean to be compared with those of other origins.
 const RUNS_MIN: f64 = 2.0;
 
-/// Sums over the keys of one scope, for the estimator of `DerSimonian` and Laird (1986).
+/// Sums over the cell keys of one scope, for the estimator of `DerSimonian` and Laird (1986).
 #[derive(Debug, Clone, Copy, Default)]
 struct HeterogeneitySums {
     /// Cochran's Q: the weighted squared deviations of the origins' means.
@@ -29,9 +29,8 @@ struct HeterogeneitySums {
     slope: f64,
 }
 
-/// Returns the cap on remote evidence for each scope, in runs. It is infinite if origins show no difference.
-/// The predicate `counts` selects the cells to compare, so that cells of past regimes, which differ from
-/// current ones, can be excluded.
+/// Returns the cap on remote evidence for each scope, in runs. The cap is infinite if the origins show no difference.
+/// `counts` selects the cells to compare. It lets the caller exclude cells of past regimes, which differ from current ones.
 pub fn caps(
     replica: &Replica,
     counts: impl Fn(&CellKey, FactOrigin, &EvidenceCell) -> bool,
@@ -57,7 +56,7 @@ pub fn caps(
         .collect()
 }
 
-/// Adds the origins' (runs, outcome sum) pairs at one key to the sums.
+/// Adds one `CellKey` to the sums. `counts` holds each origin's number of runs and sum of outcomes.
 fn add_key(spread: &mut HeterogeneitySums, counts: &[(f64, f64)]) {
     if counts.len() < 2 {
         return;

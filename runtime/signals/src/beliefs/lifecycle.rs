@@ -82,7 +82,7 @@ pub enum StateReason {
     Improves(f64),
     /// The decayed and weighted number of runs in its evidence.
     Runs(f64),
-    /// The number of origins of the reader's tenant that have used it.
+    /// The number of the local tenant's origins that have used it.
     Origins(usize),
     /// The number of tenants that have used it. Applies if another tenant authored it.
     Tenants(usize),
@@ -118,7 +118,7 @@ impl fmt::Display for StateReason {
     }
 }
 
-/// A signal's state for one reader, with the reasons.
+/// A signal's state as one origin judges it, with the reasons.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SignalStatus {
     pub state: SignalState,
@@ -128,7 +128,7 @@ pub struct SignalStatus {
     pub posterior: Posterior,
 }
 
-/// Computes a signal's state for the reader of `view`.
+/// Computes a signal's state according to the beliefs in `view`.
 pub fn compute_status(
     replica: &Replica,
     view: &BeliefCache,
@@ -192,9 +192,9 @@ pub fn compute_status(
     standing(state, reasons, posterior)
 }
 
-/// Whether this node may show a signal on probation to another run. `waiting`, the number of unfinished runs
-/// that were shown it, must be zero. Only the tenant's [`PROBATION_NODES_MAX`] nodes with the smallest hashes
-/// for the signal qualify (rendezvous hashing), so the limit holds across the fleet without coordination.
+/// Whether this node may show a signal on probation to another run. `waiting` is the number of unfinished runs that were
+/// shown the signal, and must be zero. Also, only [`PROBATION_NODES_MAX`] of the tenant's nodes qualify. They are chosen by
+/// rendezvous hashing, so the limit holds across the fleet without coordination.
 pub fn may_start_trial(replica: &Replica, signal: &Signal, own: FactOrigin, waiting: usize) -> bool {
     if waiting > 0 {
         return false;
@@ -232,7 +232,7 @@ struct LifecycleEvidence {
     /// The trusted origins that work in the scope. `established` holds the ones with at least `RUNS_MIN` runs.
     active: BTreeSet<FactOrigin>,
     established: BTreeSet<FactOrigin>,
-    /// A lesson's comparisons on the tasks that it matched, and on the others.
+    /// A lesson's effect on the tasks that it matched. `unmatched` is its effect on other tasks.
     matched: Contrast,
     unmatched: Contrast,
 }
@@ -368,8 +368,8 @@ impl LifecycleEvidence {
         is_futile.then_some((SignalState::Quarantined, StateReason::Futile))
     }
 
-    /// Returns the posterior gain. Uses a lesson's comparison in its main role if there is one, and otherwise
-    /// the signal's advantage.
+    /// Returns the posterior gain. For a lesson, uses the shown-versus-withheld comparison in its main `LessonRole`, if
+    /// there is one. Otherwise uses the signal's advantage.
     fn posterior(&self, params: &Params) -> Posterior {
         let as_convention = f64::from(self.unmatched.shown);
         if as_convention > self.n && (self.n == 0.0 || self.unmatched.helps(0.0, params)) {
@@ -400,8 +400,8 @@ impl LifecycleEvidence {
         }
     }
 
-    /// Whether a quorum of the scope's active origins has reported enough incidents. The reader's own incidents need no
-    /// quorum.
+    /// Whether a quorum of the scope's active origins has reported enough harm incidents. Incidents that `own` reported need
+    /// no quorum.
     fn is_harmful(&self, own: FactOrigin) -> bool {
         let seen = self.incidents >= HARM_MAX && regime::has_quorum(own.tenant, &self.harmed, &self.active);
         seen || self.own_incidents >= HARM_MAX

@@ -31,8 +31,8 @@ impl Posterior {
         }
     }
 
-    /// Returns the posterior after `runs` external runs with a mean gain of `gain`. They do not count as runs of this
-    /// scope, so samples stay as wide as for any borrowed evidence.
+    /// Returns the posterior after adding `runs` external runs with a mean gain of `gain`. They do not count as runs of this
+    /// scope, so sampling treats them like any evidence borrowed from other scopes.
     #[must_use]
     pub fn with_external_runs(self, runs: f64, gain: f64, params: &Params) -> Self {
         let own = self.sd.powi(2).recip();

@@ -1,12 +1,12 @@
 //! Regimes: event-driven forgetting for signals whose value has drifted.
 //!
-//! Constant forgetting is costly while nothing changes, and slow when something does. So each origin compares a
-//! signal's recent results with its earlier ones, and votes for a new regime of that signal if the difference is
-//! significant. The effective regime is the highest one that more than a third of the scope's trusted, active origins
-//! have voted for. Neither a few false alarms nor dishonest nodes can thus make the fleet forget, and another tenant
-//! cannot win a vote for the reader's tenant, however many nodes it claims. One signal's drift affects only that
-//! signal. A change of the whole scope is voted on separately, under an ID that represents the scope. Once that vote
-//! passes, the evidence of all the scope's signals is discounted.
+//! Constant forgetting is costly while nothing changes, and slow when something does. So each origin compares a signal's
+//! recent results with its earlier ones, and votes for a new regime of that signal if the difference is significant. The
+//! effective regime is the highest one that more than a third of the scope's trusted, active origins have voted for. Neither
+//! a few false alarms nor dishonest nodes can thus make the fleet forget, and another tenant cannot win a vote for the local
+//! tenant, however many nodes it claims. One signal's drift affects only that signal. A change of the whole scope is voted
+//! on separately, under an ID that represents the scope. Once that vote passes, the evidence of all the scope's signals is
+//! discounted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,13 +44,12 @@ impl Regime {
         self.drifts > cell.regime || self.era > cell.era
     }
 
-    /// Discounts a cell from an earlier regime to this one. Older runs are weighted by [`Regime::weight`], and recent
-    /// runs by the degree to which the older ones failed to predict them.
+    /// Discounts a cell that belongs to an earlier regime. Its older runs are weighted by [`Regime::weight`]. Its recent
+    /// runs are weighted by how poorly the older ones predicted them.
     ///
-    /// For about one fast half-life after a change, most recent runs still predate it. Counting them fully
-    /// would keep supporting the signal that just failed, and for longer the sooner the change was detected.
-    /// Dropping them would make the fleet retry what it has just seen fail, which takes more rounds than the
-    /// detection.
+    /// For about one fast half-life after a change, most recent runs still predate the change. Counting them fully would
+    /// keep supporting the signal that just failed, especially if the change was detected early. Dropping them would make
+    /// the fleet retry what it has just seen fail, which takes longer than the detection.
     #[must_use]
     pub fn discount(self, cell: EvidenceCell, params: &Params) -> EvidenceCell {
         let keep = self.weight(&cell, params);
@@ -78,8 +77,8 @@ impl Regime {
     }
 }
 
-/// Weights the recent runs by their surprise: a success by the earlier failure rate, and a failure by the earlier
-/// success rate. Returns them unchanged if there are no earlier runs.
+/// Weights the recent runs by how surprising they are. A success is weighted by the earlier failure rate, and a failure by
+/// the earlier success rate. Returns the runs unchanged if there are no earlier ones.
 fn weight_by_surprise(late: EvidenceSums, earlier: EvidenceSums) -> EvidenceSums {
     if earlier.n == 0 {
         return late;
@@ -113,11 +112,11 @@ pub const fn quorum(active: usize) -> usize {
     active / 3 + 1
 }
 
-/// Whether the `voters` among a scope's `active` origins form a quorum for a reader of the tenant `own`.
+/// Whether the `voters` among a scope's `active` origins form a quorum from the perspective of the tenant `own`.
 ///
-/// If the reader's tenant is active in the scope, the quorum is more than a third of that tenant's nodes, and
-/// each other tenant contributes at most a third of the quorum, however many nodes it claims. Otherwise each
-/// tenant has one vote, which counts if more than a third of its nodes have voted.
+/// If `own` is active in the scope, the quorum is more than a third of that tenant's nodes, and each other tenant
+/// contributes at most a third of the quorum, however many nodes it claims. Otherwise each tenant has one vote, which counts
+/// if more than a third of its nodes have voted.
 pub fn has_quorum(own: u128, voters: &BTreeSet<FactOrigin>, active: &BTreeSet<FactOrigin>) -> bool {
     // (voters, active origins) by tenant.
     let mut seats: BTreeMap<u128, (usize, usize)> = BTreeMap::new();
@@ -135,10 +134,10 @@ pub fn has_quorum(own: u128, voters: &BTreeSet<FactOrigin>, active: &BTreeSet<Fa
     own_votes + others >= needed
 }
 
-/// The origins whose votes count for a reader of one tenant.
+/// The origins whose votes count from one tenant's perspective.
 #[derive(Debug, Clone, Copy)]
 pub struct Electorate<F> {
-    /// The reader's tenant. If it is active in a scope, its nodes define the quorum; see [`has_quorum`].
+    /// The local tenant. If it is active in a scope, its nodes define the quorum; see [`has_quorum`].
     pub tenant: u128,
     /// Returns whether an origin may vote.
     pub trusted: F,
@@ -176,8 +175,7 @@ impl ScopeRegimes {
         Self::from_votes(&votes, scope, |voters| voters.len() >= 2)
     }
 
-    /// Counts the votes. A signal's regime is the highest one whose voters, together with the voters for higher ones,
-    /// form a quorum.
+    /// Counts the votes. A vote for a regime also counts for lower ones. Each signal gets the highest regime with a quorum.
     fn from_votes(
         votes: &VotesBySignal,
         scope: ScopeId,
@@ -242,7 +240,7 @@ impl ScopeRegimes {
     }
 }
 
-/// Returns the pseudo signal ID that represents a whole scope in votes. A new regime of it means that the scope has
+/// Returns the pseudo signal ID that represents a whole scope in votes. A new regime for this ID means that the scope has
 /// changed.
 pub fn scope_change_id(scope: ScopeId) -> SignalId {
     SignalId::of_parts(&[b"turn of a scope", &scope.0.to_le_bytes()])

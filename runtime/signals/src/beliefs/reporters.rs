@@ -17,24 +17,24 @@ use crate::facts::fact::ScopeId;
 /// Half-life of the tallies.
 const HALF_LIFE_MS: f64 = 24.0 * 60.0 * 60.0 * 1000.0;
 
-/// The number of reports that make a key established. A majority needs `ESTABLISHED_MIN` such keys.
+/// The number of reports that make an API key established. A majority needs `ESTABLISHED_MIN` such keys.
 const ESTABLISHED_RUNS: f64 = 4.0;
 const ESTABLISHED_MIN: usize = 3;
 
-/// A key's mean for a signal covers about this many reports, so more volume gives it no more influence.
+/// An API key's mean for a signal covers about this many reports, so sending more gives the key no more influence.
 const WINDOW_RUNS: f64 = 30.0;
 
-/// The difference in advantage that honest keys may have, because their tasks differ.
+/// The tolerated difference between the advantages that honest API keys report, because their tasks differ.
 const TOLERANCE: f64 = 0.15;
 
 /// The maximum variance of one outcome.
 const OUTCOME_VARIANCE_MAX: f64 = 0.25;
 
-/// The z-score of disagreement above which a key is distrusted.
+/// The z-score of disagreement above which an API key is distrusted.
 const DISTRUST_Z: f64 = 3.0;
 
-/// If other keys also report on a signal, at most `VOLUME_RUNS * (1 + others)` of one key's reports count,
-/// where `others` is the number of their counted reports.
+/// If other API keys also report on a signal, at most `VOLUME_RUNS * (1 + others)` of one key's reports count. `others` is
+/// the number of reports that were counted from the other keys.
 const VOLUME_RUNS: f64 = 8.0;
 
 /// Maximum number of pools, and of tallies per pool. At the limit, the least recently used half is dropped.
@@ -82,8 +82,8 @@ impl ReportedOutcome {
             .map(move |shown| (shown.signal, surprise + shown.expected_gain()))
     }
 
-    /// Returns the advantages, plus one entry per scope in the lineage, because a report moves the baselines even if no
-    /// signal was shown.
+    /// Returns the advantages, plus one entry for the scope and for each of its ancestors. Scopes get entries because a
+    /// report moves their baselines even if no signal was shown.
     fn claims(&self) -> Vec<(SignalId, f64)> {
         let scopes = self
             .scope
@@ -105,12 +105,12 @@ struct ReporterPool {
     recent: VecDeque<(u64, ReportedOutcome)>,
     distrusted: BTreeSet<u64>,
     has_majority: bool,
-    /// The number of reports until the keys are judged again.
+    /// The number of reports until the API keys are judged again.
     due_in: usize,
     at: u64,
 }
 
-/// One key's reports on one signal.
+/// One API key's reports on one signal.
 #[derive(Debug, Clone, Copy, Default)]
 struct ReporterTally {
     runs: f64,
@@ -132,7 +132,7 @@ impl ReporterTally {
 }
 
 impl ReporterScreen {
-    /// Returns whether a key's reports in a scope are trusted.
+    /// Returns whether an API key's reports in a scope are trusted.
     pub fn trusts(&self, tenant: u128, scope: &ScopePath, reporter: &str) -> bool {
         let pool = self.0.get(&(tenant, ScopeId::for_tree(scope)));
         pool.is_none_or(|pool| !pool.distrusted.contains(&reporter_hash(reporter)))
@@ -235,7 +235,7 @@ impl ReporterPool {
         others >= 0.5 && own >= VOLUME_RUNS * (1.0 + others)
     }
 
-    /// Distrusts the keys that disagree most, one at a time, up to a third of the established ones.
+    /// Distrusts the API keys that disagree most, one at a time, up to a third of the established keys.
     fn judge(&mut self, now: u64) {
         let mut runs = BTreeMap::<u64, f64>::new();
         for (key, tally) in self.tallies.values().flatten() {
@@ -252,7 +252,7 @@ impl ReporterPool {
         }
     }
 
-    /// Returns the z-score of each trusted key's disagreement with the other trusted keys, from a chi-square test.
+    /// Returns a z-score for each trusted API key: its disagreement with the other trusted keys, from a chi-square test.
     fn disagreements(&self, now: u64) -> impl Iterator<Item = (u64, f64)> + use<> {
         let mut squares = BTreeMap::<u64, (f64, f64)>::new();
         for keys in self.tallies.values() {

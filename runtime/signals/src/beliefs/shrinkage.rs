@@ -33,7 +33,8 @@ const SIBLING_RUNS_RANGE: (f64, f64) = (0.3, 300.0);
 /// The number of steps in the grid search.
 const GRID_STEPS: u32 = 24;
 
-/// The weight of the prior on tau², in leaders. It is small, so that it decides only if there are no leaders.
+/// The weight of the prior on tau², relative to one scope's best signal. It is small, so that the prior decides only if
+/// there are no such signals.
 const PRIOR_WEIGHT: f64 = 0.05;
 
 /// The prior probability that a scope is an outlier, unrelated to its siblings.
@@ -51,7 +52,7 @@ const FRESH_RUNS_MIN: f64 = 0.5;
 /// The number of scopes over which new runs are assumed to be spread, if their distribution is unknown.
 const ASSUMED_SCOPES: f64 = 8.0;
 
-/// The pooling estimates for each family of sibling scopes, as of the last view.
+/// The pooling estimates for each family of sibling scopes, as of the last time that beliefs were computed.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Shrinkage {
     families: BTreeMap<ScopeId, ScopeFamily>,
@@ -124,7 +125,7 @@ impl Shrinkage {
         }
     }
 
-    /// Computes the estimates. `slow` returns the reader's evidence for a signal, bundle class and scope.
+    /// Computes the estimates. `slow` returns the slowly decaying evidence for a signal, bundle class and scope.
     pub fn compute(
         replica: &Replica,
         params: &Params,
@@ -156,8 +157,8 @@ impl Shrinkage {
         Self { families }
     }
 
-    /// Returns the prior for a signal in the child scope `below`. `prior` is its prior in the parent scope `above`, and
-    /// `known` is its evidence there.
+    /// Returns the prior for a signal in the child scope `below`. `prior` and `known` are the signal's prior and evidence in
+    /// the parent scope `above`.
     pub fn child_prior(
         &self,
         signal: SignalId,
@@ -206,8 +207,8 @@ impl Shrinkage {
         }
     }
 
-    /// Returns a signal's expected success rate in the child scope `below`: the unweighted mean of its rates in the
-    /// sibling scopes and of `expected`, the estimate for the parent.
+    /// Returns a signal's expected success rate in the child scope `below`. This is the unweighted mean of `expected` (the
+    /// estimate for the parent scope) and the signal's rates in the sibling scopes.
     pub fn expected_success(
         &self,
         signal: SignalId,
@@ -280,8 +281,8 @@ fn limit_by_prior(variance: f64, params: &Params) -> f64 {
     (params.prior_sd.powi(-2) + variance.recip()).recip()
 }
 
-/// Returns each scope's outlier weight: the rise of its outlier probability above the prior, scaled to the range from 0
-/// to 1. The likelihood ratio compares how well the siblings and the prior alone predict the gains of its signals.
+/// Returns each scope's outlier weight, from 0 to 1: how far its probability of being an outlier exceeds the prior. That
+/// probability depends on whether the sibling scopes predict the gains of its signals better than the prior alone does.
 fn estimate_outlier_weights(family: &ScopeFamily, params: &Params) -> BTreeMap<(ScopeId, BundleClass), f64> {
     let widest = params.prior_sd.powi(2);
     let mut odds: BTreeMap<(ScopeId, BundleClass), f64> = BTreeMap::new();
@@ -314,7 +315,7 @@ fn log_density(own: &ScopeMean, expected: f64, variance: f64) -> f64 {
     -(variance.ln() + (own.gain - expected).powi(2) / variance) / 2.0
 }
 
-/// Returns the tau² with which the siblings best predict the leaders' gains.
+/// Returns the tau² with which the sibling scopes best predict the gain of each scope's best signal.
 fn estimate_tau2(members: &BTreeMap<(SignalId, BundleClass), FamilySignal>, params: &Params) -> f64 {
     let leaders = leaders(members);
     let expected = default_tau2(params);
@@ -336,8 +337,8 @@ fn estimate_tau2(members: &BTreeMap<(SignalId, BundleClass), FamilySignal>, para
     best.map_or(expected, |(_, tau2)| tau2)
 }
 
-/// Returns each scope's leader, the signal with the highest lower bound on its gain, if it also has evidence in another
-/// scope.
+/// Returns each scope's leader, which is the signal with the highest lower bound on its gain. Omits leaders that have no
+/// evidence in any other scope.
 fn leaders(members: &BTreeMap<(SignalId, BundleClass), FamilySignal>) -> Vec<(&FamilySignal, ScopeMean)> {
     let mut leaders: BTreeMap<ScopeId, (&FamilySignal, ScopeMean)> = BTreeMap::new();
     let sure = |mean: &ScopeMean| mean.gain - mean.variance.sqrt();

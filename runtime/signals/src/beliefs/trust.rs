@@ -1,11 +1,10 @@
 //! Trust: the weight of each origin's evidence, judged against the evidence of all other origins.
 //!
-//! A dishonest origin necessarily disagrees with the honest ones, so each origin's claims are compared, key
-//! by key, with the pool of the others. An origin that deviates more than chance allows is down-weighted, and
-//! the pool is rebuilt without it. This repeats for a few passes. The number of runs that an origin claims
-//! cannot be checked in this way, so it is capped based on the other origins' numbers. Only claims of the
-//! current regime are compared, because honest origins that lag behind a change would otherwise look
-//! dishonest.
+//! A dishonest origin necessarily disagrees with the honest ones, so each origin's claims are compared, per `CellKey`, with
+//! the pool of the others. An origin that deviates more than chance allows is down-weighted, and the pool is rebuilt without
+//! it. This repeats for a few passes. The number of runs that an origin claims cannot be checked in this way, so it is
+//! capped based on the other origins' numbers. Only claims of the current regime are compared, because honest origins that
+//! lag behind a change would otherwise look dishonest.
 //!
 //! Each node computes trust for itself from the facts. Reputations are not gossiped, because dishonest origins would
 //! gossip them too. A cap on volume alone is not enough, because it does not test whether a claim is true.
@@ -26,12 +25,12 @@ mod consistency;
 pub use claims::{CellKeyClaims, ClaimTable, EvidenceClaim};
 pub use consistency::{TrustVerdict, judge};
 
-/// One reader's trust in each origin: its weight, and the caps on its claimed runs.
+/// The local origin's trust in every origin: a weight for each, and caps on the number of runs that each may claim.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct OriginTrust {
     weights: BTreeMap<FactOrigin, i64>,
     bounds: bounds::CapsByKey,
-    /// The caps for keys that had no evidence yet, by scope.
+    /// The caps, by scope, for cell keys that had no evidence when the trust was computed.
     new_key_bounds: BTreeMap<ScopeId, Vec<(bounds::PeerGroup, u32)>>,
 }
 
@@ -45,7 +44,7 @@ impl OriginTrust {
         }
     }
 
-    /// Computes the trust of the reader `own`, whose own evidence is always trusted.
+    /// Computes how much `own` trusts each origin. The evidence of `own` itself is always trusted.
     ///
     /// An origin is judged only against the origins of its own tenant, whose runs in one scope are alike.
     /// Across tenants a deviation may be an honest difference, so other tenants' evidence is only capped: by
@@ -80,7 +79,7 @@ impl OriginTrust {
         &self.weights
     }
 
-    /// Returns the caps on one origin's claimed runs at a key.
+    /// Returns the caps on the number of runs that one origin may claim for a `CellKey`.
     pub fn volume_cap(&self, key: &CellKey) -> VolumeCap<'_> {
         let of_key = self
             .bounds
@@ -90,13 +89,13 @@ impl OriginTrust {
     }
 }
 
-/// The maximum number of runs that one origin's claim counts for at one key, in Q16.16, by the origin's tenant. It does
-/// not apply to the reader's own claims.
+/// Caps the number of runs that one origin may claim for one `CellKey`, in Q16.16. The cap depends on the origin's tenant.
+/// It does not apply to the local origin's claims.
 #[derive(Debug, Clone, Copy)]
 pub struct VolumeCap<'a>(&'a [(bounds::PeerGroup, u32)]);
 
 impl VolumeCap<'_> {
-    /// Returns the share of a claim of `n` runs that counts. Both are in Q16.16.
+    /// Returns the fraction that counts of an origin's `n` claimed runs. `n` and the result are in Q16.16.
     pub fn share(self, origin: FactOrigin, n: u32) -> i64 {
         if self.0.is_empty() {
             return fixed::ONE;

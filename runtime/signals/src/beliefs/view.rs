@@ -1,9 +1,8 @@
-//! A reader's view: the cached estimates that depend on all facts. A reader is the origin (a tenant on a
-//! node) that evaluates the facts.
+//! The cached estimates that depend on all facts, called a view. Each local origin (a tenant on this node) has its own view.
 //!
-//! Trust, caps and regimes are too expensive to compute for every query, so they are recomputed about every ten seconds
-//! and cached here. A view is never stored or replicated, and two nodes may have different views of equal facts.
-//! Regimes matter most right after they change, so a reader refreshes a scope's regimes before it acts there (see
+//! Trust, caps and regimes are too expensive to compute for every query, so they are recomputed about every ten seconds and
+//! cached here. A view is never stored or replicated, and two nodes may have different views of equal facts. Regimes matter
+//! most right after they change, so an origin refreshes a scope's regimes before it acts there (see
 //! [`BeliefCache::refresh`]).
 
 use std::cell::LazyCell;
@@ -23,7 +22,7 @@ use crate::facts::fixed;
 use crate::facts::replica::Replica;
 use crate::params::Params;
 
-/// One reader's cached beliefs (its view): trust, caps, shrinkage and regimes.
+/// One local origin's cached beliefs, also called its view: trust, caps, shrinkage and regimes.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BeliefCache {
     own: FactOrigin,
@@ -37,14 +36,14 @@ pub struct BeliefCache {
     signals: BTreeMap<ScopeId, BTreeSet<SignalId>>,
     /// The regimes that have reached a quorum.
     agreed_regimes: BTreeMap<ScopeId, ScopeRegimes>,
-    /// The regimes that apply when evidence is read: the agreed ones and, during an alarm, those that the
-    /// reader has voted for.
+    /// The regimes that apply when evidence is read. These are the agreed regimes and, during a drift alarm, those that the
+    /// local origin has voted for.
     regimes: BTreeMap<ScopeId, ScopeRegimes>,
     is_alarmed: bool,
 }
 
 impl BeliefCache {
-    /// Returns the view of a reader without facts: every origin is trusted, and nothing has drifted.
+    /// Returns the beliefs of an origin that has no facts: every origin is trusted, and nothing has drifted.
     pub const fn empty(own: FactOrigin) -> Self {
         Self {
             own,
@@ -61,7 +60,7 @@ impl BeliefCache {
         }
     }
 
-    /// Computes the view of `own` at time `now`.
+    /// Computes the beliefs of the origin `own` at time `now`.
     pub fn compute(replica: &Replica, own: FactOrigin, now: u64, params: &Params) -> Self {
         let mut view = Self::empty(own);
         view.at = now;
@@ -124,7 +123,7 @@ impl BeliefCache {
         }
     }
 
-    /// Records that a key has evidence. The evidence itself is read from the replica.
+    /// Records that a `CellKey` has evidence. The evidence itself is read from the replica.
     pub fn register_key(&mut self, key: &CellKey) {
         self.bundles.entry(key.scope).or_default().insert(key.bundle);
         self.signals.entry(key.scope).or_default().insert(key.signal);
@@ -141,18 +140,18 @@ impl BeliefCache {
         self.is_alarmed
     }
 
-    /// Returns the reader's origin.
+    /// Returns the origin that holds these beliefs.
     pub const fn origin(&self) -> FactOrigin {
         self.own
     }
 
-    /// Returns the Unix time at which the view was computed, in milliseconds.
+    /// Returns the Unix time at which these beliefs were computed, in milliseconds.
     pub const fn computed_at(&self) -> u64 {
         self.at
     }
 
-    /// Returns the trust in an origin, in Q16.16. An origin that is newer than the view is fully trusted, since it has
-    /// little evidence.
+    /// Returns the trust in an origin, in Q16.16. An origin that appeared after these beliefs were computed is fully
+    /// trusted, because it has little evidence.
     pub fn weight(&self, origin: FactOrigin) -> i64 {
         if self.reduced_weights.is_empty() || origin == self.own {
             return fixed::ONE;
@@ -160,7 +159,7 @@ impl BeliefCache {
         self.reduced_weights.get(&origin).copied().unwrap_or(fixed::ONE)
     }
 
-    /// Returns the caps on another origin's claimed runs at a key.
+    /// Returns the caps on the number of runs that another origin may claim for a `CellKey`.
     pub fn volume_cap(&self, key: &CellKey) -> VolumeCap<'_> {
         self.trust.volume_cap(key)
     }
@@ -188,8 +187,7 @@ impl BeliefCache {
             .map_or_else(Regime::default, |regimes| regimes.regime(signal))
     }
 
-    /// Returns the regime that has reached a quorum. Cells are discounted to it, and the next vote is for its
-    /// successor.
+    /// Returns the regime that has reached a quorum. Cells are discounted to this regime, and votes are for the next one.
     pub fn agreed_regime(&self, scope: ScopeId, signal: SignalId) -> Regime {
         self.agreed_regimes
             .get(&scope)
@@ -214,12 +212,12 @@ impl BeliefCache {
         self.regimes.get(&scope).map_or(0, ScopeRegimes::era)
     }
 
-    /// Returns the scopes that this view knows to have evidence.
+    /// Returns the scopes that are known to have evidence.
     pub fn scopes(&self) -> impl Iterator<Item = ScopeId> {
         self.signals.keys().copied()
     }
 
-    /// Returns the signals that this view knows to have evidence in a scope, in ID order.
+    /// Returns the signals that are known to have evidence in a scope, in ID order.
     pub fn signals(&self, scope: ScopeId) -> impl Iterator<Item = SignalId> {
         self.signals.get(&scope).into_iter().flatten().copied()
     }
@@ -231,7 +229,7 @@ impl BeliefCache {
     }
 }
 
-/// The context in which evidence is read: the reader's view, the bundle class and the time.
+/// The context in which evidence is read: the local origin's beliefs, the bundle class and the time.
 #[derive(Debug, Clone, Copy)]
 pub struct ReadContext<'a> {
     pub view: &'a BeliefCache,
@@ -270,7 +268,7 @@ impl EvidenceReader<'_> {
         self.sums(signal, scope, EvidenceCell::fast_at)
     }
 
-    /// Returns the runs and outcomes of the reader's tenant in a scope.
+    /// Returns the runs and outcomes of the local tenant in a scope.
     pub fn outcomes(&self, scope: ScopeId) -> SignalEvidence {
         let by = self.context;
         let mut total = EvidenceAccumulator::default();

@@ -99,9 +99,9 @@ fn divergence(runs: f64, sum: f64, mean: f64) -> f64 {
 /// Votes for a new regime of each of `signals` that has drifted, and of the scope itself if it has changed. Returns the
 /// fact if there is a new vote.
 ///
-/// A vote is always for the regime after the agreed one, so an origin casts at most one vote until that
-/// regime passes. A further vote needs both the recent and the earlier runs to postdate the discount, which
-/// takes at least one fast half-life.
+/// A vote is always for the regime after the agreed one, so an origin casts at most one vote until that regime passes. A
+/// further vote is possible only once the recent and the earlier runs all postdate the discount. That takes at least one
+/// fast half-life.
 pub fn vote(
     replica: &mut Replica,
     writer: &mut FactWriter,
@@ -150,15 +150,14 @@ fn scope_change_vote(reader: &EvidenceReader<'_>, own: FactOrigin, scope: ScopeI
     (!is_cast && has_scope_changed(reader, scope)).then_some((turn, next))
 }
 
-/// Runs the periodic pass over all scopes, about once per view rebuild. Discounts this origin's cells of
-/// drifted signals, and joins the pending votes that the reader's evidence supports. It is cheap for scopes
-/// without votes. Returns the new facts.
+/// Runs the periodic pass over all scopes, about once per rebuild of the beliefs. Discounts this origin's cells of drifted
+/// signals, and joins the pending votes that this origin's evidence supports. It is cheap for scopes without votes. Returns
+/// the new facts.
 ///
-/// Without this pass, a node that rarely works in a scope would vote late and delay the quorum. Confirming a
-/// suspicion takes less evidence than raising one among thousands of signals, so a lower z-score is enough.
-/// The deviation must still show in evidence that this reader trusts, so votes alone never make a node vote.
-/// This pass starts votes on signals only during an alarm: at other times, testing so often multiplies false
-/// votes and saves only one round.
+/// Without this pass, a node that rarely works in a scope would vote late and delay the quorum. Confirming a suspicion takes
+/// less evidence than raising one among thousands of signals, so a lower z-score is enough. The deviation must still show in
+/// evidence that this origin trusts, so votes alone never make a node vote. This pass starts votes on signals only during an
+/// alarm: at other times, testing so often multiplies false votes and saves little time.
 pub fn confirm_votes(replica: &mut Replica, writer: &mut FactWriter, reader: &ReadContext<'_>) -> Vec<Fact> {
     let scopes: Vec<ScopeId> = replica.scopes_with_evidence().collect();
     let mut facts = Vec::new();
@@ -185,8 +184,8 @@ pub fn confirm_votes(replica: &mut Replica, writer: &mut FactWriter, reader: &Re
     facts
 }
 
-/// Returns the votes that `own` starts in the periodic pass: for a change of the scope and, during an alarm, for each
-/// drifted signal.
+/// Returns the votes that `own` starts in the periodic pass. It may vote that the scope has changed and, during a drift
+/// alarm, that individual signals have drifted.
 fn own_votes(
     replica: &Replica,
     own: FactOrigin,
@@ -211,8 +210,8 @@ fn own_votes(
     votes
 }
 
-/// Discounts the writer's own cells of a scope's drifted signals, even unused ones; see [`discount_cell`].
-/// Until a cell is discounted, only its recent runs are read. These decay fast, and a signal left without
+/// Discounts the writer's own cells for all drifted signals of a scope, even unused signals; see [`discount_cell`]. This is
+/// needed because only the recent runs of an undiscounted cell are read. Those decay fast, and a signal that is left without
 /// evidence would be tried again.
 fn discount_drifted_cells(
     replica: &mut Replica,
@@ -236,7 +235,7 @@ fn discount_drifted_cells(
     facts
 }
 
-/// Returns the votes of trusted origins that are ahead of the agreed regimes and that `own` has not cast.
+/// Returns the votes for a new regime that trusted origins have cast and `own` has not.
 fn pending_votes(
     replica: &Replica,
     own: FactOrigin,

@@ -9,7 +9,7 @@ use crate::facts::fact::{CellKey, ScopeId};
 use crate::facts::fixed;
 use crate::facts::replica::notes;
 
-/// The reach of an unchecked lesson, and of one that only another tenant has claimed.
+/// The share of recalls that may show a lesson that is unchecked, or that only other tenants have claimed.
 const LIMITED_SHARE: f64 = 0.5;
 
 /// A writer is discredited if its lessons ranked first in at least this many runs and almost never succeeded, while
@@ -30,7 +30,7 @@ pub fn evidence_keys(lesson: &Signal) -> [CellKey; 2] {
     })
 }
 
-/// Returns whether the reader distrusts the origin that wrote a lesson, or whether, in the reader's own runs, lessons
+/// Returns whether the origin that wrote a lesson is distrusted. Also returns `true` if, in the local origin's runs, lessons
 /// with the same `source` almost never succeeded while other lessons did.
 pub fn is_discredited(reader: &EvidenceReader<'_>, lesson: &Signal) -> bool {
     let by = reader.context;
@@ -44,7 +44,7 @@ pub fn is_discredited(reader: &EvidenceReader<'_>, lesson: &Signal) -> bool {
             && others.y >= OTHERS_SUCCESS_MIN * others.n)
 }
 
-/// Returns the reach of a lesson whose writer is not discredited.
+/// Returns the share of recalls that may show a lesson, assuming that its writer is not discredited.
 pub fn reach(reader: &EvidenceReader<'_>, lesson: &Signal) -> f64 {
     let tenants = [reader.context.view.origin().tenant, FactOrigin::BUILTIN.tenant];
     let is_foreign = !reader

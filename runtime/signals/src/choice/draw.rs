@@ -27,7 +27,8 @@ const WIDTH_FACTOR_MIN: f64 = 0.2;
 /// Minimum decayed runs of an origin in a scope, in Q16.16, for it to count as active there.
 const ACTIVE_RUNS: i64 = fixed::ONE / 2;
 
-/// A posterior borrows from other scopes if its precision exceeds that of the prior and its own runs by this factor.
+/// A posterior counts as borrowing evidence from other scopes if its precision is more than this many times the precision
+/// that the prior and the scope's own runs explain.
 const BORROWING_TOLERANCE: f64 = 1.0 + 1e-6;
 
 /// The seed for the samples of one agent in one task.
@@ -44,7 +45,7 @@ impl SamplingSeed {
         Self(bytes)
     }
 
-    /// Returns the bytes, for decisions that hash more than a signal with the seed.
+    /// Returns the seed's bytes, for callers that hash them with inputs other than a signal ID.
     pub const fn as_bytes(&self) -> &[u8; 16] {
         &self.0
     }
@@ -68,9 +69,9 @@ pub struct PosteriorReshaping {
 }
 
 impl PosteriorReshaping {
-    /// Computes the narrowing for a scope. The less evidence there is relative to the runs that other origins may have
-    /// in flight, the narrower the samples, because these origins explore too and will share their results. An origin
-    /// that works alone samples at full width.
+    /// Computes the narrowing for a scope. Samples get narrower if there is little evidence compared with the runs that
+    /// other origins may have in flight, because those origins explore too and will share their results. An origin that
+    /// works alone samples at full width.
     pub fn for_scope(reader: &EvidenceReader<'_>, scope: ScopeId) -> Self {
         let params = reader.context.params;
         let mut others = 0.0;
@@ -98,9 +99,9 @@ impl PosteriorReshaping {
         }
     }
 
-    /// Returns the posterior to sample from: it has the same mean, but the scope's own runs weigh more.
-    /// Evidence borrowed from other scopes gets no extra weight, and `width_factor` does not apply to a
-    /// posterior that borrows: that evidence may be wrong for this scope, so exploration must continue.
+    /// Returns the posterior to sample from. It has the same mean, but the scope's own runs weigh more. Evidence borrowed
+    /// from other scopes gets no extra weight, and `width_factor` does not apply if there is any. This is because borrowed
+    /// evidence may be wrong for this scope, so exploration must continue.
     #[must_use]
     pub fn reshaped(self, posterior: Posterior) -> Posterior {
         let precision = posterior.sd.powi(2).recip();

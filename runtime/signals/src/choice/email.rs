@@ -112,7 +112,8 @@ fn is_folded(line: &str) -> bool {
     line.starts_with([' ', '\t']) && !line.trim().is_empty()
 }
 
-/// Returns a block's subject, its recipient's name, and the lines that an application has added to it, such as `Body: ...`.
+/// Returns the subject and the recipient's name from a header block, and any lines that an application has added to the
+/// block, such as `Body: ...`.
 fn content_lines<'a>(block: &[&'a str]) -> impl Iterator<Item = &'a str> {
     /// The names of envelope headers, up to their first hyphen.
     const ENVELOPE: &str = "from to cc bcc date sent sender received references x content mime message in reply return delivered \

@@ -44,7 +44,7 @@ pub struct GuardedCall<'a> {
     pub scope: Option<&'a ScopePath>,
     /// The task's attributes. A guard that requires a missing attribute does not match.
     pub state: &'a BTreeMap<String, String>,
-    /// The digest that pins the tool, if it comes from a bundle. An outage matches only calls with its digest.
+    /// The digest of the tool's definition, if it comes from a bundle. An outage matches only calls with the same digest.
     pub address: Option<Digest>,
     /// Whether the tool has recently responded on this node.
     pub tool_is_healthy: bool,
@@ -151,7 +151,8 @@ impl GuardBook {
         of_tool.filter(|entry| entry.matches(call)).collect()
     }
 
-    /// Decides on a call. The strictest guard wins. If all blocking guards let the call through, it probes all of them.
+    /// Decides on a call. The strictest guard wins. A call that every blocking guard lets through is a probe for all of
+    /// them.
     pub fn decide(&self, call: &GuardedCall<'_>, breakers: &mut Breakers) -> GuardVerdict {
         let matching = self.matching(call);
         let blocking: Vec<&GuardEntry> = matching
@@ -206,7 +207,7 @@ pub struct Breaker {
     pub probing_since: Option<u64>,
     /// The number of consecutive successful probes.
     pub probes_ok: u32,
-    /// The number of failed probes since it was last lifted. Concurrent failures of a lifted guard count as one.
+    /// The number of failed probes since the guard was last lifted. Concurrent failures of a lifted guard count as one.
     pub probes_failed: u32,
 }
 

@@ -29,10 +29,10 @@ use crate::facts::replica::notes;
 
 mod standing_notes;
 
-/// The exponent of the success rate that multiplies relevance. Larger values let luck outrank closer matches.
+/// A lesson's relevance is multiplied by its success rate to this power. Larger values let luck outrank closer matches.
 const EVIDENCE_POWER: f64 = 0.2;
 
-/// The relevance at which the first match gets full credit for a task's outcome.
+/// Minimum relevance for the top-ranked matching lesson to get full credit for a task's outcome.
 const FULL_CREDIT_RELEVANCE: f64 = 0.4;
 
 /// The prior's weight in a success rate, in runs. A lesson that states a right answer has a stronger prior:
@@ -46,40 +46,39 @@ const SAME_TASK_RELEVANCE: f64 = 1.0;
 /// Minimum credit for an outcome. Smaller shares are not recorded.
 const CREDIT_MIN: f64 = 0.1;
 
-/// A match is shown to at least this share of the tasks that it matches, unless it is quarantined.
+/// A lesson is shown to at least this share of the tasks that it matches, unless it is quarantined.
 const MATCH_SHARE_MIN: f64 = 0.25;
 
-/// The lower minimum share for a match that applies to many tasks of its kind and sometimes succeeds. With
-/// the usual minimum, proving such a lesson harmful would cost many tasks.
+/// A lower bound that replaces `MATCH_SHARE_MIN` for a lesson that matches many tasks of its kind and sometimes succeeds.
+/// With the usual minimum, proving such a lesson harmful would cost many tasks.
 const GENERAL_SHARE_MIN: f64 = 0.03;
 
 /// Maximum odds of withholding a lesson whose runs fail more often than is typical for the scope. A proven gain
 /// outweighs these odds.
 const WITHHOLD_ODDS_MAX: f64 = 32.0;
 
-/// Once a match has this many runs, it is withheld more often, until it has been withheld from as many runs
-/// or its effect is clear. Right-answer lessons are exempt: a wrong one simply fails, so it needs no
-/// comparison.
+/// Once a matching lesson has this many runs, it is withheld more often, until it has been withheld from as many runs or its
+/// effect is clear. Lessons that state a right answer are exempt, because a wrong answer fails without a comparison.
 const COMPARISON_RUNS: f64 = 12.0;
 
-/// Number of slots that conventions can take from matches.
+/// Number of prompt slots that conventions can take from lessons that match the task.
 const CONVENTION_SLOTS: u32 = 3;
 
-/// The propensity above which a shortlisted lesson is retried even if few tasks fail.
+/// A shortlisted lesson is retried even if few tasks fail, provided that its probability of being shown exceeds this.
 const RETRY_PROPENSITY_MIN: f64 = 0.7;
 
 /// Minimum probability of a gain for a convention to keep its slot.
 const LIKELY_PROBABILITY_MIN: f64 = 0.85;
 
-/// The lower threshold for a convention with `ESTABLISHED_RUNS` runs, since a small gain takes long to prove.
+/// Replaces `LIKELY_PROBABILITY_MIN` after `ESTABLISHED_RUNS` runs. It is lower because a small gain takes long to prove.
 const ESTABLISHED_PROBABILITY_MIN: f64 = 0.7;
 const ESTABLISHED_RUNS: u32 = 100;
 
-/// A convention is shown to at most this share of runs until both groups of its comparison have `TRIAL_RUNS` runs.
+/// A convention is shown to at most this share of runs until it has `TRIAL_RUNS` runs both shown and withheld.
 const TRIAL_SHARE_MAX: f64 = 0.75;
 const TRIAL_RUNS: f64 = 4.0;
 
-/// Maximum number of lessons for a kind of task to count as small. Every lesson of a small kind is tried as a
+/// A kind of task counts as small if it has at most this many lessons. Every lesson of a small kind is tried as a
 /// convention. The default kind is never small.
 const SMALL_KIND_MAX: usize = 16;
 
@@ -103,21 +102,20 @@ pub(super) struct LessonSelector<'a> {
     pub(super) capacity: PromptCapacity,
     /// Caches whether each writer, a (node, source) pair, is discredited.
     pub(super) discredited_writers: BTreeMap<(u64, &'a str), bool>,
-    /// The lessons of the small kinds among the task's kind and its ancestors.
+    /// The lessons of the task's kind and of its ancestors, from those kinds that are small (see `SMALL_KIND_MAX`).
     pub(super) small_kind_lessons: Vec<SignalId>,
     /// The standing notes considered so far, each with its error pattern if it is about a tool error.
     pub(super) notes: Vec<(SignalId, Option<u32>)>,
-    /// The number of objections that may still be selected. Standing notes are selected before it is set, and do not
-    /// count.
+    /// The number of objections that may still be selected. Standing notes are selected first and do not count toward it.
     pub(super) objections_left: Option<usize>,
-    /// See [`super::is_row`].
+    /// Whether the task is a table row; see `is_table_row`.
     pub(super) is_row: bool,
 }
 
 /// A lesson that may be selected.
 #[derive(Clone, Copy)]
 struct LessonCandidate {
-    /// The lesson's index in the choice.
+    /// The lesson's index in the lists of the `SignalChoice`.
     index: usize,
     role: LessonRole,
     score: f64,
@@ -126,7 +124,7 @@ struct LessonCandidate {
     priority: Priority,
 }
 
-/// The size of a kind, which decides how much a convention must gain.
+/// Whether a kind of task has few or many lessons. This decides how much a convention must gain.
 #[derive(Clone, Copy)]
 enum KindSize {
     Small,
@@ -198,8 +196,8 @@ impl<'a> LessonSelector<'a> {
         }
     }
 
-    /// Keeps only the best few examples, since a less similar one misleads. Drops objections that those
-    /// examples already quote, and limits the other objections to what remains of `QUOTATIONS_MAX`.
+    /// Keeps only the best few examples, because a less similar example misleads. Drops objections that those examples
+    /// already quote. Limits the other objections so that examples and objections total at most `QUOTATIONS_MAX`.
     fn limit_examples(&mut self, matches: &mut Vec<LessonCandidate>) {
         let signals = &self.choice.signals;
         let unpinned_text = |one: &LessonCandidate| {
@@ -230,9 +228,9 @@ impl<'a> LessonSelector<'a> {
         (runs.n - runs.y) / (runs.n + 2.0)
     }
 
-    /// Returns the odds of withholding a lesson with this evidence. They rise steeply if the lesson fails
-    /// more often than is typical for its kind. They are zero if it never succeeds: then either the
-    /// comparison is clear at once, or the failures have another cause.
+    /// Returns the odds of withholding a lesson with this evidence. The odds rise steeply if the lesson fails more often
+    /// than is typical for its kind of task. They are zero if the lesson never succeeds, because then either its effect is
+    /// clear at once or the failures have another cause.
     fn withhold_odds(&self, runs: SignalEvidence) -> f64 {
         let own = (runs.n - runs.y) / (runs.n + 1.0);
         let default = self.failure_rate(ScopeId::from_path(self.query.scope)).max(0.02);
@@ -281,9 +279,8 @@ impl<'a> LessonSelector<'a> {
         })
     }
 
-    /// Returns whether this run falls within the share of runs that may be shown lessons from this lesson's
-    /// writer. One sample decides for all lessons of a run, so a writer gains no reach by writing more of
-    /// them.
+    /// Returns whether this run may be shown lessons from this lesson's writer, whose lessons may be limited to a share of
+    /// runs. All lessons of a run use the same random sample, so a writer cannot reach more runs by writing more lessons.
     fn is_within_reach(&mut self, lesson: &'a Signal) -> bool {
         let writer = self
             .discredited_writers
@@ -354,7 +351,8 @@ impl<'a> LessonSelector<'a> {
         Some(candidate)
     }
 
-    /// Collects the lessons of the small kinds among the task's kind and its ancestors. Returns the large kinds.
+    /// Splits the task's kind and its ancestors by lesson count. Stores the small kinds' lessons, and returns the large
+    /// kinds.
     fn partition_kinds(&mut self) -> Vec<ScopePath> {
         let mut large = Vec::new();
         for scope in self.query.scope.lineage() {
@@ -387,8 +385,8 @@ impl<'a> LessonSelector<'a> {
         lessons.take(SMALL_KIND_MAX + 1).collect()
     }
 
-    /// Returns the likely conventions of a large kind. With a probability that rises with the kind's failure rate, adds
-    /// an unproven lesson from the shortlist and a sampled one.
+    /// Returns the likely conventions of a kind of task that has many lessons. May also add an unproven lesson from the
+    /// shortlist and a randomly sampled lesson. The more often tasks of this kind fail, the more likely these additions are.
     fn search_conventions(&mut self, path: &ScopePath, matches: &[LessonCandidate]) -> Vec<LessonCandidate> {
         let replica = &self.store.replica;
         let view = self.reader.context.view;
@@ -438,7 +436,7 @@ impl<'a> LessonSelector<'a> {
         conventions
     }
 
-    /// Scores a lesson as a convention. It may be one of `matches` that closer matches have crowded out.
+    /// Scores a lesson as a convention. The lesson may be one of `matches`, if closer matches left no room for it.
     fn score_convention(
         &mut self,
         id: SignalId,
@@ -582,7 +580,7 @@ impl<'a> LessonSelector<'a> {
         };
     }
 
-    /// Appends a lesson to the selection. `best` is the score of the first match that is shown, other than an example.
+    /// Appends a lesson to the selection. `best` tracks the score of the first shown lesson that is not an example.
     fn record_selection(&mut self, candidate: &LessonCandidate, best: &mut Option<f64>) {
         let known = &self.choice.considered[candidate.index];
         // An agent most likely followed the first match, or one that is almost as close.

@@ -61,8 +61,8 @@ impl FactStore {
         }
     }
 
-    /// Returns the signals that match a task, with their relevance, in the selected version of the replica. The task's
-    /// tree must be indexed.
+    /// Returns the signals that match a task, with their relevance, as of the replica version that is currently being read.
+    /// The task's scope tree must be indexed.
     pub(in crate::base) fn candidates(&self, query: &SearchQuery<'_>, tenant: u128) -> Vec<(SignalId, f64)> {
         let tree = ScopeId::for_tree(query.scope);
         let (mut signals, vectors) = self.replica.history().additions(tree);
@@ -114,8 +114,8 @@ impl FactStore {
         self.write_note(tenant, note, now)
     }
 
-    /// Returns the lessons of a scope that may be shown for a task whatever the task's text, in ID order from
-    /// `start`, wrapping around.
+    /// Returns the lessons of a scope that pass all of the query's filters, whether or not they match its text. They are in
+    /// ID order, starting at `start` and wrapping around.
     pub(in crate::base) fn lessons_from<'a>(
         &'a self,
         scope: &'a ScopePath,
@@ -135,7 +135,7 @@ impl FactStore {
         })
     }
 
-    /// Returns a lesson if it may be shown for a task whatever the task's text.
+    /// Returns a lesson if it passes all of the query's filters, whether or not it matches the query's text.
     pub(in crate::base) fn usable_lesson(
         &self,
         id: SignalId,
@@ -336,7 +336,7 @@ fn is_internal(signal: &Signal) -> bool {
     route::is_choice(&signal.body) || signal.body.is_outage()
 }
 
-/// Returns the signal whose entry in the index depends on a fact.
+/// Returns the signal whose index entry must be updated when this fact changes, if any.
 pub(in crate::base) fn indexed_signal(fact: &Fact) -> Option<SignalId> {
     match fact {
         Fact::Signal { signal, .. } => Some(signal.id),

@@ -1,4 +1,4 @@
-//! Volume caps: the maximum number of runs that one origin's claim at a key counts for.
+//! Volume caps: the maximum number of runs that one origin may claim for one `CellKey`.
 //!
 //! No node can verify how many runs a remote origin has made, but origins that serve one scope see similar
 //! volumes. So a claim is capped at the count that more than a third of the origins reach. If fewer than a
@@ -25,7 +25,7 @@ const TENANT_FLOOR: i64 = 8 << 16;
 /// Minimum number of origins or tenants for their volumes to be compared.
 const PEERS_MIN: usize = 4;
 
-/// One origin's decayed sums at one key.
+/// One origin's decayed sums for one `CellKey`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct OriginSums {
     pub(super) origin: FactOrigin,
@@ -40,7 +40,7 @@ pub(super) struct OriginSums {
 /// The group that an origin is compared with: the nodes of its tenant, identified by the tenant's number.
 pub(super) type PeerGroup = u128;
 
-/// The cap on each peer group's origins by key, in Q16.16. A missing key has no cap.
+/// For each `CellKey` and peer group, the cap on one origin's runs, in Q16.16. A missing key has no cap.
 pub(super) type CapsByKey = BTreeMap<CellKey, Vec<(PeerGroup, u32)>>;
 
 /// The number of origins with evidence, by scope and peer group.
@@ -83,7 +83,7 @@ pub(super) fn count_active(held: &BTreeMap<CellKey, Vec<OriginSums>>) -> ActiveO
     counts
 }
 
-/// Returns each scope's caps for keys that have no evidence yet, for a reader of the tenant `own`.
+/// Returns each scope's caps for cell keys that have no evidence yet. `own` is the local tenant.
 pub(super) fn caps_for_new_keys(
     active: &ActiveOriginCounts,
     own: u128,
@@ -107,9 +107,9 @@ fn quorum_runs(mut runs: Vec<u32>, crowd: usize) -> Option<u32> {
     Some(runs.get(rank).copied().unwrap_or(0))
 }
 
-/// Tightens the caps on other tenants' origins for a reader of the tenant `own`. Each such tenant's total is limited to
-/// the largest of: the total that more than a third of the tenants reach, half of the total of `own`, and
-/// `TENANT_FLOOR`. `weight` gives the trust in an origin.
+/// Tightens the caps on the origins of tenants other than `own`. Each such tenant's total runs are limited to the largest of
+/// three values: the total that more than a third of the tenants reach, half of the total of `own`, and `TENANT_FLOOR`.
+/// `weight` gives the trust in an origin.
 pub(super) fn cap_other_tenants(
     bounds: &mut CapsByKey,
     held: &BTreeMap<CellKey, Vec<OriginSums>>,
@@ -161,7 +161,7 @@ fn quorum_total(mut sums: Vec<i64>) -> i64 {
     sums[regime::quorum(sums.len()) - 1]
 }
 
-/// Returns the cap on a peer group's origins at a key.
+/// Looks up a peer group's cap among the caps for one `CellKey`.
 pub(super) fn cap_for(of_key: &[(PeerGroup, u32)], crowd: PeerGroup) -> u32 {
     let place = of_key.iter().find(|(of, _)| *of == crowd);
     place.map_or(u32::MAX, |(_, bound)| *bound)

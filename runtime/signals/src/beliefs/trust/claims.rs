@@ -1,4 +1,4 @@
-//! The evidence that one tenant's origins claim, arranged by key for comparison.
+//! The evidence that one tenant's origins claim, arranged by `CellKey` for comparison.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use crate::facts::fixed;
 use crate::facts::replica::Replica;
 use crate::params::Params;
 
-/// The evidence that one origin claims at one key.
+/// The evidence that one origin claims for one `CellKey`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct EvidenceClaim {
     /// The origin's index in [`ClaimTable::origins`].
@@ -24,7 +24,7 @@ pub struct EvidenceClaim {
     pub adv: f64,
 }
 
-/// The claims of one pool of origins, grouped by key.
+/// The claims of one pool of origins, grouped by `CellKey`.
 #[derive(Debug, Clone, Default)]
 pub struct ClaimTable {
     origins: Vec<FactOrigin>,
@@ -33,10 +33,10 @@ pub struct ClaimTable {
     ends: Vec<(f64, usize)>,
 }
 
-/// The claims at one key.
+/// The claims for one `CellKey`.
 #[derive(Debug, Clone, Copy)]
 pub struct CellKeyClaims<'a> {
-    /// Maximum number of runs that one origin's claim counts for at this key.
+    /// Maximum number of runs that count from any one of these claims.
     pub bound: f64,
     /// The claims, by origin.
     pub claims: &'a [EvidenceClaim],
@@ -53,23 +53,22 @@ impl ClaimTable {
         }
     }
 
-    /// Returns the origins, sorted.
     pub fn origins(&self) -> &[FactOrigin] {
         &self.origins
     }
 
-    /// Returns the index of the reader's own origin, which is always trusted.
+    /// Returns the index of the local origin, which is always trusted.
     pub fn own_index(&self) -> Option<usize> {
         self.own
     }
 
-    /// Adds the claims at one more key. No claim counts for more than `bound` runs.
+    /// Adds the claims for one more `CellKey`. No claim counts for more than `bound` runs.
     pub fn push(&mut self, bound: f64, claims: impl IntoIterator<Item = EvidenceClaim>) {
         self.rows.extend(claims);
         self.ends.push((bound, self.rows.len()));
     }
 
-    /// Returns the claims at each key.
+    /// Returns the claims, grouped by `CellKey`.
     pub fn keys(&self) -> impl Iterator<Item = CellKeyClaims<'_>> {
         let starts = std::iter::once(0).chain(self.ends.iter().map(|(_, end)| *end));
         starts.zip(&self.ends).map(|(start, (bound, end))| CellKeyClaims {
@@ -79,8 +78,8 @@ impl ClaimTable {
     }
 }
 
-/// Returns each origin's evidence of the current regime at every key, sorted by origin. The regime is
-/// computed from the votes of all origins, trusted or not, because trust is derived from this result.
+/// Returns, for every `CellKey`, each origin's evidence from the current regime, sorted by origin. The regime is computed
+/// from the votes of all origins, trusted or not, because trust is derived from this result.
 pub(super) fn current_sums(
     replica: &Replica,
     tenant: u128,
@@ -117,8 +116,8 @@ pub(super) fn current_sums(
     by_key
 }
 
-/// Subtracts the evidence of child scopes from their parents. A run is also credited to its scope's ancestors, in which
-/// origins with different mixes of work legitimately differ.
+/// Subtracts the evidence of child scopes from their parents. This is needed because a run is also credited to its scope's
+/// ancestors, where origins with different mixes of work would legitimately disagree.
 fn without_descendants(
     replica: &Replica,
     held: &BTreeMap<CellKey, Vec<OriginSums>>,

@@ -4,30 +4,30 @@
 //! origins that agree best (least trimmed squares, Rousseeuw 1984). As long as fewer than a third are dishonest, the
 //! core gets purer with every pass. The last pass compares every origin with the core.
 //!
-//! This works only if the initial pool is mostly honest at each key. Suppose colluders agree on a thousand
-//! keys that the others have tried only once or twice. They are then the majority at each key, look more
-//! consistent than any honest origin, and stay in the core. So the initial pool excludes origins that
-//! contradict the reader's own runs, which colluders cannot influence.
+//! This works only if the initial pool is mostly honest for each `CellKey`. Suppose colluders agree on a thousand keys that
+//! the others have tried only once or twice. They are then the majority for each key, look more consistent than any honest
+//! origin, and stay in the core. So the initial pool excludes origins that contradict the local origin's runs, which
+//! colluders cannot influence.
 
 use super::claims::{ClaimTable, EvidenceClaim};
 use crate::params::Params;
 
-/// Minimum runs of an origin at a key for the key to count in its test: one partly decayed run.
+/// Minimum runs that an origin needs for a `CellKey` to count in the origin's test. It equals one partly decayed run.
 const RUNS_MIN: f64 = 0.5;
 
-/// Minimum runs of the other origins at a key for the key to count: two partly decayed runs.
+/// Minimum runs that the other origins need for a `CellKey` to count. It equals two partly decayed runs.
 const OTHERS_MIN: f64 = 1.5;
 
-/// Maximum z-score against the reader's own runs for an origin to be in the initial pool. It is low because exclusion
-/// is not final: an honest origin that is excluded by chance returns in the next pass.
+/// An origin is left out of the initial pool if its z-score against the local origin's runs exceeds this. The limit is low
+/// because exclusion is not final: an honest origin that is excluded by chance returns in the next pass.
 const FIRST_POOL_Z: f64 = 1.0;
 
 /// The tolerated difference between the baselines of an origin and of the others. A scope's baseline rises during
 /// learning, so an origin that worked there early saw a lower one.
 const BASELINE_SLACK: f64 = 0.25;
 
-/// Minimum number of keys for an origin to count toward the dispersion estimate, which needs `DISPERSION_ORIGINS_MIN` such
-/// origins.
+/// Minimum number of cell keys for an origin to count toward the dispersion estimate. The estimate needs
+/// `DISPERSION_ORIGINS_MIN` such origins.
 const DISPERSION_KEYS_MIN: f64 = 8.0;
 const DISPERSION_ORIGINS_MIN: usize = 4;
 
@@ -40,8 +40,8 @@ pub struct TrustVerdict {
     pub weight: f64,
 }
 
-/// Tests every origin of a pool by iteratively reweighted comparison: Pearson's chi-square of its claims against the
-/// pool of the others, divided by the dispersion.
+/// Tests every origin of a pool by iteratively reweighted comparison. The statistic is Pearson's chi-square of an origin's
+/// claims against those of the others, divided by the dispersion.
 pub fn judge(claims: &ClaimTable, params: &Params) -> Vec<TrustVerdict> {
     let mut weights = initial_weights(claims);
     for _ in 1..params.trust_passes {
@@ -60,8 +60,8 @@ pub fn judge(claims: &ClaimTable, params: &Params) -> Vec<TrustVerdict> {
     deviations.into_iter().enumerate().map(verdict).collect()
 }
 
-/// Returns the initial weights: 0 for origins that contradict the reader's own runs, up to a third of all origins, and
-/// 1 for the rest.
+/// Returns the initial weights. Origins that contradict the local origin's runs get 0, but at most a third of all origins
+/// do. The rest get 1.
 fn initial_weights(claims: &ClaimTable) -> Vec<f64> {
     let count = claims.origins().len();
     let Some(own) = claims.own_index() else {
@@ -76,7 +76,7 @@ fn initial_weights(claims: &ClaimTable) -> Vec<f64> {
     closest.into_iter().zip(from_own).map(weight).collect()
 }
 
-/// Returns a weight of 1 for the two thirds of origins that agree best and for the reader, and 0 for the rest.
+/// Returns a weight of 1 for the local origin and the two thirds of origins that agree best, and 0 for the rest.
 fn trimmed_weights(deviations: &[f64], own: Option<usize>) -> Vec<f64> {
     let count = deviations.len();
     let mut places: Vec<usize> = (0..count).collect();
@@ -88,7 +88,7 @@ fn trimmed_weights(deviations: &[f64], own: Option<usize>) -> Vec<f64> {
     weights
 }
 
-/// One origin's chi-square statistic, summed over its keys.
+/// One origin's chi-square statistic, summed over its cell keys.
 #[derive(Debug, Clone, Copy, Default)]
 struct ChiSquare {
     sum: f64,
@@ -96,7 +96,7 @@ struct ChiSquare {
     variance: f64,
 }
 
-/// The pooled evidence at one key.
+/// The pooled evidence for one `CellKey`.
 #[derive(Debug, Clone, Copy, Default)]
 struct PooledEvidence {
     n: f64,
@@ -112,8 +112,8 @@ impl PooledEvidence {
     }
 }
 
-/// Returns the z-score of each origin's disagreement with the rest of the pool, over the keys at which the rest has at
-/// least `others_min` runs.
+/// Returns the z-score of each origin's disagreement with the rest of the pool. Uses only the cell keys for which the rest
+/// has at least `others_min` runs.
 fn deviations(claims: &ClaimTable, weights: &[f64], others_min: f64) -> Vec<f64> {
     let mut squares = vec![ChiSquare::default(); weights.len()];
     for key in claims.keys() {

@@ -14,7 +14,7 @@ use crate::beliefs::contrast::{Contrast, LessonRole};
 use crate::beliefs::pins;
 use crate::facts::fact::ScopeId;
 
-/// Minimum recent evidence to suspect a note: the decayed weight of three runs.
+/// Minimum weight of recent runs before a standing note can be suspected of harm. It equals three runs after decay.
 const RECENT_RUNS_MIN: f64 = 2.4;
 
 /// A note is suspect if its recent success rate is below this, or more than `SUSPICIOUS_MARGIN` below the
@@ -81,7 +81,7 @@ impl LessonSelector<'_> {
         notes
     }
 
-    /// Returns whether a lesson was considered as a standing note, or is about the same tool error as one that was.
+    /// Returns whether a lesson was considered as a standing note, or concerns the same tool error as such a note.
     pub(super) fn is_among_notes(&self, lesson: &Signal) -> bool {
         let error = tool_error_pattern(lesson);
         self.notes
