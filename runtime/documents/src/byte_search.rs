@@ -5,10 +5,10 @@ use std::io::{self, Read};
 /// Number of bytes that are read per window.
 pub(super) const WINDOW_BYTES: usize = 256 * 1024;
 
-/// The search stops after this many rejected matches.
+/// The search stops after the callback has returned `false` for this many matches.
 const REJECTED_MAX: usize = 100_000;
 
-/// Calls `takes` with the offset of each occurrence of `needle`, until it returns `true`.
+/// Calls `takes` with the offset of each occurrence of `needle`, and stops when `takes` returns `true`.
 pub(super) fn find(mut file: impl Read, needle: &[u8], takes: &mut dyn FnMut(u64) -> bool) -> io::Result<()> {
     let finder = memchr::memmem::Finder::new(needle);
     let mut window: Vec<u8> = Vec::with_capacity(WINDOW_BYTES + needle.len());

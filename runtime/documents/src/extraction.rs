@@ -21,7 +21,7 @@ pub(super) struct ExtractionStore {
     spool: Mutex<SpooledTempFile>,
 }
 
-/// A handle to a document's text and locations in the temporary file.
+/// The ranges of the temporary file that hold a document's text and its `Location` list.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SpooledText {
     pub(super) digest: Digest,
@@ -83,8 +83,8 @@ impl ExtractionStore {
 }
 
 impl SpooledText {
-    /// Combines the file's digest with the text's to form the document's digest. Including the text prevents reuse of
-    /// work that was based on another version's extraction of the same file.
+    /// Computes the document's digest from the digests of the file and of its extracted text. The text is included so
+    /// that work is not reused if another version of anthill extracted different text from the same file.
     pub(super) fn document_digest(&self, file: Digest) -> Digest {
         Digest::of_parts([file.as_bytes().as_slice(), self.digest.as_bytes()])
     }

@@ -117,8 +117,8 @@ impl InputFormat {
         std::iter::once(self).chain(otherwise)
     }
 
-    /// Whether this format's parser reports the construct that a segment leaves open for the next segment.
-    /// Otherwise the splitter reports it.
+    /// Whether this format's parser determines the `OpenConstruct` that a segment passes on to the next
+    /// segment. If false, the splitter determines it.
     pub(super) const fn parser_tracks_open_construct(self) -> bool {
         !matches!(
             self,

@@ -1,15 +1,16 @@
 //! Parts of a document that extraction could not read, such as a scanned page or an encrypted attachment.
 //!
-//! The extracted text has a note in their place. A listing reports the notes as skipped, and they are not passages.
+//! A note replaces each such part in the extracted text. The input listing reports these parts as skipped, and
+//! the notes do not become passages.
 
 use std::collections::BTreeMap;
 
 use anthill_contracts::job::document::{SkipReason, SkippedFile};
 
-/// Maximum number of parts that one skipped entry names.
+/// Maximum number of unread parts that are named in one `SkippedFile` entry.
 const NAMED_PARTS_MAX: usize = 3;
 
-/// Reasons that a note can give.
+/// The reasons that can appear in the note for an unread part.
 const REASONS: [SkipReason; 8] = [
     SkipReason::Scanned,
     SkipReason::Encrypted,
@@ -42,7 +43,7 @@ impl UnreadParts {
         Self(described.collect())
     }
 
-    /// Returns the entries for a listing, such as `lease.pdf (page 3)`.
+    /// Returns a `SkippedFile` for each reason, with a path such as `lease.pdf (page 3)`.
     pub(super) fn skipped<'a>(&'a self, path: &'a str) -> impl Iterator<Item = SkippedFile> + 'a {
         self.0.iter().map(move |(reason, parts)| SkippedFile {
             path: format!("{path} ({parts})"),

@@ -17,18 +17,18 @@ pub struct GeneratedPaths {
 }
 
 impl GeneratedPaths {
-    /// Excludes a data directory, even from inputs that are inside it.
+    /// Excludes everything in a data directory, even if an input points inside that directory.
     pub fn add_data_dir(&mut self, folder: PathBuf) {
         self.data_dirs.insert(folder);
     }
 
-    /// Allows inputs inside `folder`, a folder of the data directory that holds uploads.
+    /// Exempts `folder` from the exclusion of the data directory that contains it, because it holds uploads.
     pub fn add_upload_dir(&mut self, folder: PathBuf) {
         self.upload_dirs.insert(folder);
     }
 
-    /// Excludes an output folder from every input above it. An input that is this folder or is inside it was named on
-    /// purpose, so it is read, except for individually excluded files.
+    /// Excludes an output folder from every input that contains it. If an input is this folder or lies inside
+    /// it, the user named it on purpose, so only individually excluded files are left out.
     pub fn add_folder(&mut self, folder: PathBuf) {
         self.folders.insert(folder);
     }

@@ -103,8 +103,8 @@ pub struct FolderSources {
     roots: InputRoots,
     limits: SourceLimits,
     extraction: Option<ExtractionStore>,
-    /// Mail files that an earlier release listed as plain text. They are not extracted, because the job's
-    /// recorded offsets refer to the raw file.
+    /// Mail files that an earlier release of anthill read as plain text. They are not extracted, because the
+    /// job's recorded offsets refer to the raw file.
     unextracted: Mutex<HashSet<String>>,
     scan_cache: Mutex<HashMap<String, (FileFingerprint, ScanOutcome)>>,
     /// Cached input paths, used to resolve inexact file names.
@@ -152,15 +152,15 @@ impl FolderSources {
             .collect())
     }
 
-    /// Lists only the files that a workspace would hold.
+    /// Applies ignore files such as `.gitignore`, so that only the files that a workspace would hold are listed.
     #[must_use]
     pub const fn with_ignore_files(mut self) -> Self {
         self.roots.obeys_ignore_files = true;
         self
     }
 
-    /// Reads the files that `extractor` recognizes through their extracted text, which is stored in an unlinked file in
-    /// `temporary`.
+    /// Enables text extraction for the files that `extractor` recognizes. The extracted text is stored in an
+    /// unlinked file in the directory `temporary`.
     #[must_use]
     pub fn with_extractor(mut self, extractor: Arc<dyn Extractor>, temporary: &Path) -> Self {
         self.extraction = Some(ExtractionStore::new(extractor, temporary));
@@ -314,7 +314,7 @@ impl FolderSources {
         })
     }
 
-    /// Searches for the encoded bytes of a quotation, which finds its segment without parsing the earlier ones.
+    /// Finds a quotation by searching the file for its encoded bytes, so that only the segments around a match are parsed.
     fn locate_bytes(
         &self,
         path: &str,

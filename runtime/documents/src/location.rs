@@ -47,7 +47,7 @@ enum DocumentPoint<'a> {
 }
 
 impl<'a> DocumentPoint<'a> {
-    /// Returns the point of the last byte of `text`, which starts where `part` starts.
+    /// Returns the `DocumentPoint` that contains the last byte of `text`. `text` must begin at the start of `part`.
     fn locate(part: &'a DocumentPart, text: impl Read, edge: RangeEdge) -> io::Result<Option<Self>> {
         Ok(match part {
             DocumentPart::Page(number) => Some(Self::Numbered("page", *number)),

@@ -242,7 +242,7 @@ struct PassageWriter {
     markdown: markdown::MarkdownContext,
     starts_mid_line: bool,
     is_code: bool,
-    /// The last heading, until text follows it. If none does, the heading becomes a passage itself.
+    /// The last heading, if no text has followed it yet. A heading without any following text becomes a passage itself.
     pending_heading: Option<RenderedBlock>,
     work: u64,
 }
@@ -284,7 +284,7 @@ impl PassageWriter {
         }
     }
 
-    /// Ends the current text as the nearest heading, without changing the outline. Returns that heading.
+    /// Makes the current text the nearest heading and returns it. Does not add it to the outline of open headings.
     fn end_title(&mut self) -> Option<Arc<str>> {
         let mut rendering = self.current.take_block(None)?;
         rendering.role.headings = self.headings.titles();

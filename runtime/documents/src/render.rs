@@ -14,9 +14,9 @@ pub(super) const PASSAGE_BYTES_MAX: usize = 4 * 1024;
 
 pub(super) const CELL_SEPARATOR: &str = " | ";
 
-/// Each passage has a copy of the outline and the table header, so both are truncated. An outline heading is
-/// limited to this many bytes. A header is limited to `HEADER_BYTES_PER_ROW_BYTE` times the row's size, but
-/// at least `HEADER_BYTES_MIN`; a row with all its columns rarely reaches that limit.
+/// Maximum size of a heading in a passage's outline. Headings and table headers are truncated because each
+/// passage has its own copy. A table header is limited to `HEADER_BYTES_PER_ROW_BYTE` times the row's size or
+/// to `HEADER_BYTES_MIN`, whichever is larger. A row that fills all its columns rarely reaches that limit.
 const OUTER_HEADING_BYTES_MAX: usize = 150;
 const HEADER_BYTES_MIN: usize = 512;
 const HEADER_BYTES_PER_ROW_BYTE: usize = 32;
@@ -50,7 +50,7 @@ pub(super) struct BlockRole {
 }
 
 impl RenderedBlock {
-    /// Returns the structure for this block's passages.
+    /// Returns the `Structure` (outline, table header and code flag) that this block's passages carry.
     pub(super) fn structure(&self) -> Structure {
         let mut outline: Vec<&str> = self.role.headings.iter().map(|title| &**title).collect();
         // A document's title is often repeated as its first heading.
@@ -112,8 +112,8 @@ impl RenderedBlock {
         self.source_ranges.len()
     }
 
-    /// Returns the source range of the characters `first..=last`, widened to include the markers of inline markup whose
-    /// text it fully contains: `**bold** word`, not `bold** word`.
+    /// Returns the source range of the characters `first..=last`. If they cover all the text of some inline
+    /// markup, the range is widened to include its markers: `**bold** word`, not `bold** word`.
     pub(super) fn range_with_markup(&self, first: usize, last: usize) -> TextRange {
         let mut range = (self.source_ranges[first].0, self.source_ranges[last].1);
         for _ in 0..self.inline_markup.len().min(8) {
@@ -274,8 +274,8 @@ impl RenderedBlockBuilder {
         }
     }
 
-    /// Adds text that is not in the source. It maps to an empty range at the end of the current text, or at `start` if
-    /// there is none.
+    /// Adds text that is not in the source. It maps to an empty source range at the end of the text added so
+    /// far, or at `start` if the builder is empty.
     pub(super) fn push_synthetic(&mut self, text: &str, start: usize) {
         let (text, at) = match self.source_ranges.last() {
             Some((_, end)) => (text, *end),
@@ -299,7 +299,6 @@ impl RenderedBlockBuilder {
         cell
     }
 
-    /// Appends a table cell.
     pub(super) fn append(&mut self, mut cell: Self) {
         let before = u32::try_from(self.source_ranges.len()).unwrap_or(u32::MAX);
         let line_ends = cell.line_ends.iter().map(|at| at.saturating_add(before));
@@ -314,7 +313,6 @@ impl RenderedBlockBuilder {
         self.source_ranges.first().map(|(start, _)| *start)
     }
 
-    /// Records a range of inline markup.
     pub(super) fn mark_inline(&mut self, range: TextRange) {
         self.inline_markup.push(self.shifted(range));
     }

@@ -76,7 +76,8 @@ impl InputRoots {
         Ok(roots)
     }
 
-    /// Gives each input a unique label if there are several: the given one, or else its name on disk.
+    /// If there are several inputs, gives each a unique label. Uses the input's entry in `labels`, or by
+    /// default its file name.
     pub(super) fn assign_labels(&mut self, labels: &[Option<&str>]) {
         if self.all.len() < 2 {
             return;
@@ -91,7 +92,6 @@ impl InputRoots {
         }
     }
 
-    /// Excludes the files that anthill itself generated.
     pub(super) fn exclude_generated(&mut self, own: GeneratedPaths) {
         self.generated = Arc::new(own);
     }
@@ -166,7 +166,7 @@ impl InputRoots {
         Ok(seen.tree)
     }
 
-    /// Opens the only file in the inputs. A file that is named directly is allowed even if it is a job's output.
+    /// Opens the only file in the inputs. If an input names the file directly, it is allowed even if a job generated it.
     pub(super) fn open_only_file(&self) -> Result<(String, (File, Metadata)), SourceError> {
         if let [root @ InputRoot { file: Some(name), .. }] = self.all.as_slice() {
             return Ok((name.clone(), root.open_regular(name, name)?));
@@ -360,7 +360,7 @@ impl InputRoot {
         Ok(linked)
     }
 
-    /// Records a file. If the entry is a link to a volume directory, returns its path instead.
+    /// Adds a file to `result`. If the entry is a link to a directory of a Kubernetes volume, returns its path instead.
     fn record_entry(&self, entry: &ignore::DirEntry, result: &mut WalkResult) -> Option<PathBuf> {
         let below = entry.path().strip_prefix(&self.base).ok()?;
         let name = to_slash_path(below);
@@ -600,7 +600,6 @@ pub(super) fn unreadable(path: &str, detail: &str) -> SourceError {
     }
 }
 
-/// Converts an I/O error on an input path to a `SourceError`.
 pub(super) fn source_error(path: &str, error: &io::Error) -> SourceError {
     if is_out_of_descriptors(error) {
         return SourceError::DescriptorsExhausted {

@@ -59,8 +59,8 @@ impl SegmentWindow {
         }
     }
 
-    /// Searches for a quotation, and returns its file range and source text. A match too close to text outside the
-    /// window is left to the window that includes that text.
+    /// Searches for a quotation, and returns its file range and source text. Ignores a match near an edge at
+    /// which the document continues, because another window covers that match with its context.
     pub(super) fn find(
         &self,
         wanted: &Quotation<'_>,
@@ -124,7 +124,7 @@ impl SegmentWindow {
     }
 }
 
-/// The text before and after a window.
+/// Whether the document has adjoining text before a window, and after it.
 pub(super) type WindowNeighbors = (AdjacentText, AdjacentText);
 
 /// Whether text adjoins a window.

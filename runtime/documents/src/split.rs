@@ -16,7 +16,8 @@ use super::render::TextRange;
 /// Number of bytes before a split point that are checked for a hyphen at the end of a line.
 const LINE_END_BYTES: usize = 8;
 
-/// A segment's range, and the construct that is open at its start if the format's parser does not track that.
+/// A segment's range and the construct that is open at its start. The construct is set only for formats whose
+/// parser does not track it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SegmentBounds {
     pub(super) range: TextRange,
@@ -87,7 +88,7 @@ struct Splitter<'a> {
     line: Option<usize>,
     /// The start of the open table row, if it is after the start of the current segment.
     row: Option<usize>,
-    /// End of the last opaque range. Word boundaries are only searched for after it.
+    /// End of the last `SplitPoint::Opaque` range. The search for a word boundary starts no earlier than this.
     opaque_end: usize,
     segments: Vec<TextRange>,
 }
@@ -168,7 +169,7 @@ impl<'a> Splitter<'a> {
         }
     }
 
-    /// Emits segments until the remaining text before `at` fits into one.
+    /// Emits segments until the remaining text before `at` fits into a single segment.
     fn split_until(&mut self, at: usize) {
         while at - self.start > self.max {
             let place = self

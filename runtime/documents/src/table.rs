@@ -322,8 +322,8 @@ fn require_columns(header: &TableHeader, request: &TableRequest) -> Result<(), U
         .try_for_each(|name| header.column(name).map(drop))
 }
 
-/// Builds the columns from two header rows, which are identical for a one-row header. The upper row disambiguates equal
-/// names.
+/// Builds the columns from two header rows. For a one-row header, `upper` and `lower` are the same row. Names
+/// that repeat in `lower` are prefixed with their label in `upper`.
 fn build_columns(upper: &[String], lower: &[String]) -> Vec<Column> {
     let mut taken = BTreeSet::new();
     let mut group = "";

@@ -1,4 +1,4 @@
-//! Error responses in the format that each protocol's clients expect. Each is also a problem document.
+//! Error responses in the format that each protocol's clients expect. Each is also an HTTP problem details document.
 
 use anthill_contracts::codes::{self, Code};
 use anthill_contracts::fault::UserError;
@@ -39,8 +39,8 @@ impl From<UserError> for CallError {
     }
 }
 
-/// Returns the reply that reports a rejected request to the client. `object` holds the known fields of its `error`
-/// object.
+/// Builds the reply that tells the client that its request was rejected. `object` holds the fields that are
+/// already known for the response's `error` object.
 pub fn rejection_reply(error: &UserError, status: u16, object: &Object) -> ModelReply {
     let mut reply = ModelReply {
         text: error.message.clone(),

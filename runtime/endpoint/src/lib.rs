@@ -118,9 +118,9 @@ async fn next_update(live: &LiveEvents, reply: &mut PendingReply) -> StreamUpdat
 }
 
 impl Responder {
-    /// Returns the response, and the names of the hints that were not sent to the provider. A stream's
-    /// headers are sent only with its first output or keep-alive, so an earlier error can still set the HTTP
-    /// status.
+    /// Returns the response, and the names of the request's hint fields (`HINTS`) that were not sent to the
+    /// provider. A stream's headers are held back until its first output or keep-alive, so that an earlier
+    /// error can still set the HTTP status.
     pub async fn respond(self, mut reply: PendingReply, live: Arc<LiveEvents>) -> (Response, Vec<String>) {
         let streams = self.0.delivery.streams;
         let first = if streams {
@@ -173,8 +173,8 @@ impl Responder {
         }
     }
 
-    /// Returns the events that end a stream. If no event was relayed from the provider, as on replay, they
-    /// are generated from the complete response.
+    /// Returns the events that end a stream. If nothing was relayed from the provider, as in a replay, all
+    /// events are generated from the complete response.
     fn final_events(
         &self,
         reply: Result<AskReply, UserError>,

@@ -1,7 +1,7 @@
 //! Lookup keys by which a request finds the response that it continues, so that a conversation keeps its lessons.
 //!
-//! Chat Completions and Messages have no conversation id. A response is recognized by the signature of its reasoning,
-//! by a tool call, or else by its text, together with the conversation's end user and first prompt.
+//! Chat Completions and Messages have no conversation id. A key therefore combines the conversation's end user
+//! and first prompt with one feature of the response: the signature of its reasoning, a tool call, or its text.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::ports::model::{ModelReply, RawRequest};
@@ -21,7 +21,7 @@ fn without_spaces(text: &str) -> String {
     text.split_whitespace().collect()
 }
 
-/// Returns the keys under which a reply is recorded, if its request has lessons.
+/// Returns the keys by which later requests can find this reply. Empty unless the request has lessons.
 pub fn reply_keys(request: &RawRequest, reply: &ModelReply) -> Vec<Digest> {
     if !request.delivery.is_receipt {
         return Vec::new();
@@ -45,7 +45,7 @@ pub fn reply_keys(request: &RawRequest, reply: &ModelReply) -> Vec<Digest> {
         .collect()
 }
 
-/// Returns the key of the latest response that a request repeats or refers to.
+/// Returns the key of the response that a request continues: the one that it names by id, or the last one in its messages.
 pub fn continued_response_key(request: &RawRequest) -> Option<Digest> {
     if let Some(id) = previous_response(request) {
         return Some(id_key(&id));

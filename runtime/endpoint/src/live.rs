@@ -66,7 +66,7 @@ impl LiveEvents {
         }
     }
 
-    /// Returns the remaining events once the response is journaled, or `None` if they would not continue the stream.
+    /// Returns the remaining events. Call it once the response is journaled. Returns `None` if a retry broke the stream.
     pub(crate) fn remaining(&self) -> Option<String> {
         let mut state = self.lock();
         (!state.is_broken).then(|| state.take_unsent() + &state.held)

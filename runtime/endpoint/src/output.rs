@@ -27,7 +27,7 @@ pub struct ModelOutput {
 }
 
 impl ModelOutput {
-    /// Converts a reply that was recorded without a response body for the client.
+    /// Converts a recorded reply that has no raw response body to send to the client.
     pub(crate) fn from_reply(reply: AskReply) -> Self {
         let calls = reply.calls.into_iter().map(|call| ToolUse {
             id: call.id,
@@ -112,7 +112,6 @@ impl<'a> EventWriter<'a> {
         self.events
     }
 
-    /// Appends an event of the type `kind`.
     fn emit(&mut self, kind: &str, fields: &Object) {
         let mut data = Object::default().with("type", kind).with_overrides(fields);
         if self.request.api == ModelApi::Responses {
@@ -142,7 +141,7 @@ pub fn event(name: &str, data: &str) -> String {
 /// The role of an event in its stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StreamStage {
-    /// Carries no output, so a retry could still replace it.
+    /// An event that carries no output, so the request can still be retried without breaking the stream.
     Opening,
     Output,
     /// Part of a tool call.

@@ -1,8 +1,8 @@
 //! Translates a request into another protocol, through an intermediate form with the features that the
 //! protocols share.
 //!
-//! A field that has an equivalent in the target protocol keeps its value as written. A hint that has none is
-//! dropped and reported, and any other field that has none is rejected.
+//! A field that has an equivalent in the target protocol keeps its value as written. A field without an
+//! equivalent is rejected, unless it is only a hint (see `HINTS`), which is dropped and reported.
 
 use std::collections::BTreeSet;
 
@@ -63,11 +63,12 @@ pub(crate) struct Prompt {
     pub(crate) choice: Option<PromptToolChoice>,
     /// The response format, in the shape of the Responses API.
     pub(crate) format: Option<Object>,
-    /// The rows of [`SETTINGS`] that are set: the client's path, the row, and the value in its Chat Completions form.
+    /// The settings in the request. Each has its path in the client's protocol, its row of [`SETTINGS`], and
+    /// its value in Chat Completions form.
     settings: Vec<(&'static str, &'static [&'static str; 3], Raw)>,
     /// The fields and kinds of content that only the client's protocol has.
     pub(crate) foreign: Vec<String>,
-    /// The hints that are dropped.
+    /// The names of the fields that are dropped in translation, such as those in `HINTS`.
     pub(crate) ignored: BTreeSet<String>,
     /// The stop sequences that are not sent to the provider.
     pub(crate) stops: StopSequences,
@@ -129,8 +130,8 @@ const fn settings_column(api: ModelApi) -> usize {
     }
 }
 
-/// Removes the settings that tune the client's own model and that a model of the protocol `to` lacks, and returns their
-/// names. Only `OpenAI`'s models have a verbosity.
+/// Removes the settings that were meant for the client's original model and that the protocol `to` lacks, and returns
+/// their names. `verbosity` is removed unless `is_openai` is set, because only `OpenAI`'s models support it.
 pub fn drop_model_settings(request: &mut RawRequest, to: ModelApi, is_openai: bool) -> Vec<&'static str> {
     let mut fields = Object::parse(&request.fields);
     let lacking = SETTINGS.iter().filter(|row| match row[0] {
@@ -236,7 +237,7 @@ impl Prompt {
         found.map(|(.., value)| value.get())
     }
 
-    /// Records the unread fields of a message, part or tool as ignored.
+    /// Adds the fields that were left unparsed in a message, part or tool to `ignored`.
     fn ignore_rest(&mut self, object: &Object) {
         let rest = object
             .fields()

@@ -1,8 +1,9 @@
 //! The keys under which a response's reasoning is stored, so that it is restored only in the conversation that produced
 //! it.
 //!
-//! A key covers the end user and the response's first tool call. A random call ID proves that the client received that
-//! response. Some servers number their calls instead, and then the key also covers all of the model's input.
+//! A key covers the end user and the response's first tool call. That is enough if the call's ID is random,
+//! because only the client that received the response knows it. For servers with sequential IDs, the key also
+//! covers all of the model's input.
 
 use std::collections::BTreeSet;
 
@@ -35,11 +36,10 @@ pub fn turns_with_calls(request: &RawRequest) -> impl Iterator<Item = (usize, To
     items.filter_map(|(position, item)| Some((position, first_call(request.api, &Object::parse(item))?)))
 }
 
-/// Computes the keys of one request's turns.
+/// Computes the keys under which the reasoning of each model turn in a request is stored.
 pub struct ReasoningKeys<'a> {
     request: &'a RawRequest,
-    /// For each position, the hash of the conversation up to the last item before it that is not model
-    /// output.
+    /// For each position, the hash of the conversation before it, excluding any model output that directly precedes it.
     prefixes: Option<Vec<Digest>>,
 }
 
@@ -51,7 +51,7 @@ impl<'a> ReasoningKeys<'a> {
         }
     }
 
-    /// Returns the key of the call at `position`. A position past the end means the response.
+    /// Returns the key of the tool call at `position` in the conversation. A position past the end denotes the new response.
     pub fn key(&mut self, call: &ToolCall, position: usize) -> Digest {
         let mut key = tool_call_key(&call.call, &call.tool, &call.args);
         for user in end_users(self.request) {

@@ -1,7 +1,7 @@
-//! Lookup keys by which a request refers to earlier responses, and the restoration of their reasoning for the provider.
+//! Finds the earlier responses that a request refers to, and restores their reasoning in the request to the provider.
 //!
-//! A key is the hash of an id. A step records the keys of its response, and a tenant can find only the keys of its own
-//! jobs.
+//! A lookup key is the hash of an id. A step records the keys of its response, and a tenant can find only the
+//! keys of its own jobs.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ pub fn id_key(id: &str) -> Digest {
     Digest::of_parts([b"response".as_slice(), id.as_bytes()])
 }
 
-/// Returns the key of a tool call. Some servers number their calls from 0, so it also covers the arguments.
+/// Returns the lookup key of a tool call. The key includes the arguments, because some servers number their calls from 0.
 pub fn tool_call_key(id: &str, tool: &str, arguments: &Value) -> Digest {
     Digest::of_parts([
         b"call".as_slice(),
@@ -41,7 +41,7 @@ pub fn parse_arguments(text: &str) -> Value {
     object.unwrap_or_else(|| text.into())
 }
 
-/// Returns the keys under which a reply is recorded.
+/// Returns the lookup keys for the ids of a reply and of its output items. Empty except in the Responses protocol.
 pub fn reply_keys(request: &RawRequest, reply: &ModelReply) -> Vec<Digest> {
     let mut names = Vec::new();
     if let Some(raw) = reply

@@ -170,7 +170,7 @@ pub(crate) fn message_text(item: &Object) -> String {
         .join("\n")
 }
 
-/// Returns a request's prompts, oldest first.
+/// Returns the texts of a request's user messages, oldest first.
 pub(crate) fn prompts(request: &RawRequest) -> impl DoubleEndedIterator<Item = String> {
     let items = request.items.iter().map(|item| Object::parse(item));
     let prompts = items

@@ -73,8 +73,8 @@ pub(crate) fn is_default(name: &str, json: &str) -> bool {
     }
 }
 
-/// Records in `request.resolved` the size of a request and its features that an operator has to allow.
-/// References must already be resolved.
+/// Measures a request and finds the features in it that need an operator's permission. Stores both in
+/// `request.resolved`. References must already be resolved.
 pub fn survey(request: &mut RawRequest) {
     let mut found = ResolvedRequestData::default();
     let fields = Object::parse(&request.fields);
@@ -197,7 +197,8 @@ pub(crate) fn is_guarded(name: &str) -> bool {
     GUARDED_FIELDS.contains(&name) || name == "reasoning.mode"
 }
 
-/// Whether the provider may count input that the size of a request does not show, such as a fetched file or a search's results.
+/// Whether the provider may bill input that is not reflected in the request's size, such as a fetched file or
+/// search results.
 pub fn has_hidden_input(request: &RawRequest) -> bool {
     !request.resolved.guarded.is_empty()
         || request.resolved.file_bytes + request.resolved.images > 0

@@ -12,7 +12,7 @@ pub use crate::prompt::drop_model_settings;
 use crate::request::{add_instructions, body, conversation_field};
 use crate::{StopSequences, references, survey};
 
-/// Fields of the protocols that are passed through but not translated, and that do not change the price.
+/// Known request fields that do not change the price. They can be passed through, but not translated.
 const KNOWN_FIELDS: [&str; 12] = [
     "dimensions",
     "encoding_format",
@@ -40,8 +40,8 @@ pub struct UpstreamRequest {
 }
 
 impl UpstreamRequest {
-    /// Passes a request through if `api` is its own protocol, and otherwise translates it. `states` is the provider's
-    /// earlier reasoning.
+    /// Builds a request in the protocol `api`, translating it if the client used another protocol. `states`
+    /// holds the provider's earlier reasoning.
     pub fn new(request: &RawRequest, api: ModelApi, states: BTreeMap<Digest, &Value>) -> ParseResult<Self> {
         let mut body = body(request)?;
         let mut ignored = Vec::new();
@@ -69,7 +69,7 @@ impl UpstreamRequest {
     }
 }
 
-/// Returns a request with its response's schema moved into the system prompt, if it has a schema.
+/// If the request has a response schema, returns a copy with that schema moved into the system prompt.
 pub fn with_schema_in_prompt(request: &RawRequest) -> Option<RawRequest> {
     let mut fields = Object::parse(&request.fields);
     let paths = ["response_format", "text.format", "output_config.format"];

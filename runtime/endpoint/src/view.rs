@@ -1,7 +1,8 @@
-//! Converts a client's request into the typed form in which programs call a model.
+//! Converts a client's request into an `AskRequest`, the typed form that programs use to call a model.
 //!
-//! This form loses the order of parts and the text of numbers. It is used for transcripts, for providers without a
-//! protocol, and to replay journals up to format 11, which recorded endpoint calls in it.
+//! The conversion loses the order of parts and the exact text of numbers. It is used for transcripts and for
+//! providers without an HTTP protocol. It is also needed to replay journals up to format 11, which recorded
+//! endpoint calls in this form.
 
 use anthill_contracts::job::protocol::{AskRequest, BeginTool, HistoryMessage, RequestedCall};
 use anthill_contracts::ports::model::{
@@ -148,7 +149,7 @@ fn collect_images(parts: &[PromptContent], lost: &mut Option<String>) -> Vec<Ima
     images
 }
 
-/// Fills in the system prompt and the messages of a recorded call of the endpoint, for people to read.
+/// Fills in the system prompt and messages of a recorded endpoint call from its raw request, so that people can read it.
 pub fn make_readable(request: &mut ModelRequest) {
     let Some(raw) = &request.raw else { return };
     match to_ask_request(raw) {

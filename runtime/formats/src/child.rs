@@ -22,7 +22,7 @@ use crate::document;
 use crate::kind::{self, DocumentFormat};
 use crate::limits::{self, MEMORY_BYTES_MAX, MIB, Result, WALL_PER_CPU, damaged};
 
-/// The first argument of a child, with the parser that it selects. The second argument is its CPU limit in seconds.
+/// The flag that starts a child process, and the parser that the flag selects. The CPU limit in seconds follows the flag.
 const TEXT: (&str, Parser) = ("--extract-document-text", document::extract);
 const CELLS: (&str, Parser) = ("--extract-workbook-cells", crate::office::read_cells);
 

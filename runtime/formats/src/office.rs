@@ -27,7 +27,6 @@ pub(crate) use cells::read_cells;
 #[cfg(test)]
 pub(crate) mod tests;
 
-/// Reads a zip container.
 pub(crate) fn read_package(path: &str, bytes: &[u8], budget: &mut ByteBudget) -> Result<ExtractedText> {
     let mut package = Package::open(bytes, budget)?;
     if package
@@ -53,7 +52,6 @@ pub(crate) fn read_package(path: &str, bytes: &[u8], budget: &mut ByteBudget) ->
     }
 }
 
-/// Reads a compound file.
 pub(crate) fn read_compound(bytes: &[u8]) -> Result<ExtractedText> {
     let file = cfb::CompoundFile::open(Cursor::new(bytes)).map_err(damaged)?;
     let has = |names: &[&str]| names.iter().any(|name| file.is_stream(name));

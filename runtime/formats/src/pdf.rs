@@ -29,8 +29,8 @@ const SCAN_AREA_MIN: f64 = 165_000.0;
 
 /// Maximum number of letters and digits that a scanner stamps on a page, such as its number.
 const STAMP_LETTERS_MAX: usize = 20;
-/// Limits on the number and font size of the fragments in a longer stamp on a full-page image, such as a court's filing
-/// line.
+/// A longer text on a full-page image, such as a court's filing line, still counts as a stamp if the number and
+/// the font size of its fragments are within these limits.
 const STAMP_FRAGMENTS_MAX: usize = 5;
 const STAMP_SIZE_MAX: f64 = 12.5;
 

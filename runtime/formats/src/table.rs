@@ -92,8 +92,8 @@ pub(crate) fn is_header_doubtful(rows: &[Vec<String>]) -> bool {
     !rest.is_empty() && !first.iter().enumerate().any(is_label)
 }
 
-/// Whether a table has no header: its rows are labels with their values, or every numeric column also starts with a
-/// number. Years, dates and sequences such as 1, 2, 3 count as column names.
+/// Whether a table has no header. That is the case if every row is a label with its value, or if every numeric
+/// column has a number in the first row too. Years, dates and sequences such as 1, 2, 3 count as column names.
 pub(crate) fn starts_with_data(rows: &[Vec<String>]) -> bool {
     let [first, second, ..] = rows else { return false };
     let is_number = |cell: &str| cell.contains(char::is_numeric) && !cell.contains(char::is_alphabetic);

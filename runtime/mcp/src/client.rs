@@ -82,8 +82,8 @@ struct PooledConnection {
     session: Option<McpSession>,
     /// The job's epoch at the latest call.
     epoch: Option<u64>,
-    /// The agent that made the latest call. No agent outlives an epoch, so further calls by the same agent
-    /// need not read the epoch again.
+    /// The agent that made the latest call. Further calls by the same agent need not read the job's epoch
+    /// again, because no agent outlives an epoch.
     agent: Weak<TaskProperties>,
     used_at: Duration,
     /// The number of consecutive calls that failed because their session had ended.
@@ -92,7 +92,7 @@ struct PooledConnection {
 
 type Slot = tokio::sync::Mutex<PooledConnection>;
 
-/// A tenant, a server's definition, and the job unless the server is stateless.
+/// The key of a pooled connection: the tenant, the digest of the server's definition, and the job (`None` if stateless).
 type SlotKey = (TenantId, Digest, Option<JobId>);
 
 type Slots = Mutex<HashMap<SlotKey, Arc<Slot>>>;
@@ -118,8 +118,8 @@ impl Client {
         }
     }
 
-    /// Sets the job store, which lets the client detect that a job has ended and find the calls that it made on an
-    /// earlier connection.
+    /// Sets the job store. The client uses it to detect that a job has ended, and to find the job's calls on
+    /// earlier connections.
     #[must_use]
     pub fn with_store(self, store: Arc<dyn Store>) -> Self {
         Self {
@@ -358,7 +358,7 @@ impl McpClient for Client {
     }
 }
 
-/// Returns the time of a slot's latest call, unless one is in flight.
+/// Returns the time of a pooled connection's latest call, or `None` if a call is in flight.
 fn used_at(slot: &mut Arc<Slot>) -> Option<Duration> {
     Some(Arc::get_mut(slot)?.get_mut().used_at)
 }

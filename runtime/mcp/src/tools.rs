@@ -20,7 +20,7 @@ use crate::PathBase;
 /// Maximum number of bytes of a job's result that a call returns.
 const RESULT_BYTES_MAX: usize = 256 * 1024;
 
-/// The argument of `outcome` with which a data directory's owner claims a class of evidence. A model may not set it.
+/// The `outcome` tool's argument for the evidence class. A data directory's owner may set it, but a model may not.
 const EVIDENCE: &str = "evidence";
 
 #[derive(Deserialize, JsonSchema)]

@@ -1,4 +1,4 @@
-//! Matches the server address that an SDK worker's agent used against provider URLs.
+//! Matches provider URLs against the address of the model server that an SDK worker's agent called.
 
 use std::net::IpAddr;
 
@@ -18,8 +18,8 @@ fn host_ip(url: &Url) -> Option<IpAddr> {
     url.host_str()?.trim_matches(['[', ']']).parse().ok()
 }
 
-/// Whether `address` refers to a local server. `address` is a host with an optional port, or a framework's
-/// name for a provider followed by `.anthill.invalid`.
+/// Whether `address` refers to a local server. `address` is either `HOST[:PORT]` or `NAME.anthill.invalid`,
+/// where `NAME` is what an agent framework calls the provider.
 pub fn is_local(address: &str) -> bool {
     if let Some(name) = address.strip_suffix(".anthill.invalid") {
         return LOCAL_SERVERS

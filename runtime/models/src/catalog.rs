@@ -1,5 +1,5 @@
-//! The model catalog: prices, limits and options. The configuration takes precedence, followed by the newer price
-//! table.
+//! The model catalog: prices, limits and options. The configuration takes precedence over the built-in and
+//! imported price tables. Between those two, the newer one wins.
 
 mod litellm;
 mod table;

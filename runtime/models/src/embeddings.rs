@@ -94,7 +94,7 @@ pub struct Embeddings {
     server: Mutex<Arc<EmbeddingsServer>>,
     /// Set by the first response, because vectors of different lengths cannot be compared.
     dimensions: OnceLock<usize>,
-    /// Reports the first failure after a success.
+    /// Called with a warning when embedding requests start to fail.
     report: fn(&str),
     is_failing: AtomicBool,
 }
@@ -151,7 +151,7 @@ impl Embeddings {
         Self { report, ..self }
     }
 
-    /// Returns the server that `models` describes, or an error if it is unusable. If the provider's settings are
+    /// Prepares the server for a reloaded `models` configuration, or fails if it is unusable. If the provider's settings are
     /// unchanged, returns the current server with renewed credentials. Pass the result to [`Self::set_server`] to use it.
     pub fn renewed(&self, models: &ModelsConfig) -> Result<Arc<EmbeddingsServer>, ModelError> {
         let name = &self.provider;
@@ -178,7 +178,7 @@ impl Embeddings {
         Ok(self.embed_in_batches(texts).await?.0)
     }
 
-    /// Returns the vectors and the token count, and reports the first of a series of failures.
+    /// Returns the vectors and the token count. Warns the user about a failure, unless the previous call also failed.
     pub async fn embed_counted(&self, texts: &[String]) -> Result<CountedVectors, KnowledgeError> {
         let vectors = self.embed_in_batches(texts).await;
         let was_failing = self.is_failing.swap(vectors.is_err(), Ordering::Relaxed);

@@ -77,8 +77,8 @@ pub(crate) fn prompt_tokens_typical(request: &ModelRequest) -> u64 {
     prompt_bytes(request).div_ceil(BYTES_PER_TOKEN_TYPICAL) + TOKENS_PER_IMAGE_TYPICAL * image_count(request)
 }
 
-/// Returns an upper bound on the output tokens of an attempt, given its visible output and its duration. The duration
-/// bounds hidden reasoning.
+/// Returns an upper bound on an attempt's output tokens. Visible tokens are estimated from `shown_bytes`, and
+/// hidden reasoning tokens from how long the attempt `lasted`.
 pub(crate) fn output_tokens_max(shown_bytes: u64, lasted: Duration) -> u64 {
     let hidden = (lasted * HIDDEN_TOKENS_PER_SECOND_MAX).as_secs();
     shown_bytes.div_ceil(BYTES_PER_TOKEN_MIN) + hidden + 1
@@ -87,9 +87,9 @@ pub(crate) fn output_tokens_max(shown_bytes: u64, lasted: Duration) -> u64 {
 /// Whether a server that reported `tokens_in` prompt tokens has probably dropped part of the prompt, as Ollama does
 /// beyond its context size.
 ///
-/// The test is the ratio of characters to tokens. No tokenizer averages more than eight on real text, if a
-/// run of one character counts as one and a CJK character as two. If `tokens_in` is close to a power of two,
-/// it is probably the context size, and the threshold is five.
+/// Truncation is assumed above eight characters per token, which no tokenizer averages on real text. A run of
+/// identical characters counts as one character, and a CJK character as two. The threshold drops to five if
+/// `tokens_in` is close to a power of two, because it is then probably the context size.
 pub(crate) fn is_truncated(request: &ModelRequest, tokens_in: u64) -> bool {
     let texts = || {
         request

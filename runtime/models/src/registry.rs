@@ -268,7 +268,7 @@ impl Registry {
         outages.collect()
     }
 
-    /// Sets this node's number, which determines the order in which a fleet's nodes probe a provider during an outage.
+    /// Sets this node's ID in its fleet. The IDs determine the order in which nodes probe a provider during an outage.
     pub fn enter_fleet(&self, node: u64) {
         self.peers().local_node = node;
     }

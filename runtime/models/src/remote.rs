@@ -77,8 +77,8 @@ use crate::catalog::Catalog;
 use crate::config::{ConfigError, KeyResolver, ModelOptions, ProviderConfig, ProviderKind};
 use crate::estimate;
 
-/// The lowest output limit used when the context window is nearly full. The prompt estimate is rough, so the server
-/// decides whether the request fits.
+/// The output limit is never lowered below this to fit the context window. Because the prompt's size is only a
+/// rough estimate, the server is left to decide whether such a request fits.
 const REMAINING_CONTEXT_MIN: u32 = 512;
 
 /// The arguments of [`RemoteProvider::new`].

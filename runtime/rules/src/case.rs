@@ -68,8 +68,8 @@ impl Default for PolicyCase {
 }
 
 impl PolicyCase {
-    /// The default effect class: a kind of write that is allowed by default, so that a test that expects
-    /// `ask` passes only if the policy file asks for it.
+    /// The effect class of a case that specifies none. It is a kind of write that needs no approval by default,
+    /// so a test that expects `ask` passes only if the policy file requires the approval.
     pub const DEFAULT_EFFECT: EffectClass = EffectClass::IdempotentWrite;
 
     /// Returns the facts that rules see.

@@ -178,8 +178,8 @@ impl PolicyFile {
         self.rules.len()
     }
 
-    /// Returns these rules as the policy of `bundle`. In all rules, a name that one of the bundle's tools has
-    /// then matches only that tool, and is not treated as an alias of another.
+    /// Returns these rules as the policy of `bundle`. If any rule then names a tool that the bundle defines,
+    /// the name matches only that tool, and is not treated as an alias of another tool.
     #[must_use]
     pub fn for_bundle(&self, bundle: &Bundle) -> Self {
         Self {
@@ -213,7 +213,8 @@ impl PolicyFile {
 }
 
 impl CompiledRule {
-    /// Whether the rule's filter covers a tool. A name in `own`, the bundle's tools, is not treated as an alias.
+    /// Whether the rule's `tools` filter covers `tool`. `own` lists the bundle's tools, whose names are never
+    /// treated as aliases.
     pub(crate) fn covers(&self, tool: &str, own: &BTreeSet<String>) -> bool {
         self.tools.as_ref().is_none_or(|tools| {
             tools

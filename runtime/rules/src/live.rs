@@ -68,12 +68,12 @@ impl LivePolicyState {
 }
 
 impl LivePolicy {
-    /// Sets an additional source of draft mode.
+    /// Sets a callback that can put a tenant in draft mode regardless of the settings.
     pub fn set_draft_switch(&self, switch: DraftSwitch) {
         *self.current.1.write().unwrap_or_else(PoisonError::into_inner) = Some(switch);
     }
 
-    /// Sets the source of the time of the last restore.
+    /// Sets the callback that returns when the data was last restored from a backup.
     pub fn set_restore_time(&self, time: impl Fn() -> Option<Timestamp> + Send + Sync + 'static) {
         *self.current.2.write().unwrap_or_else(PoisonError::into_inner) = Some(Box::new(time));
     }

@@ -72,7 +72,8 @@ pub fn explain<'a>(
     Explanation { rules, ruling }
 }
 
-/// Decides a call. Each file contributes its matching rules, or else its default, and the strictest contribution wins.
+/// Decides a call. Each policy file contributes the decisions of its matching rules, or its default if no rule
+/// matches. The strictest decision wins.
 pub(crate) fn decide<'a>(
     operator: &'a PolicyFile,
     bundle: &'a PolicyFile,
@@ -123,7 +124,7 @@ pub(crate) fn decide<'a>(
 }
 
 impl<'a> StrictestDecision<'a> {
-    /// Adopts a stricter decision. Returns whether `decision` is now the strictest.
+    /// Adopts `decision` if it is stricter than the current one. Returns whether the current decision now equals `decision`.
     fn raise(&mut self, decision: PolicyDecision) -> bool {
         if decision > self.decision {
             self.decision = decision;

@@ -24,13 +24,12 @@ use anthill_contracts::ports::operations::WorkScope;
 /// A request that is one priority level more urgent is ordered as if it had waited this much longer.
 const PRIORITY_STEP: Duration = Duration::from_mins(10);
 
-/// The usage that each held slot is charged in advance. Without it, a tenant with short grants would lose a slot to one
-/// with long grants whenever it is briefly ahead, and regain it only when a long grant ends.
+/// Extra usage that each held slot adds to its tenant's rank. Without it, a tenant with short grants would lose a slot to a
+/// tenant with long grants whenever its usage was briefly higher, and would regain the slot only when a long grant ended.
 const ADVANCE_CHARGE: Duration = Duration::from_secs(10);
 
-/// The maximum amount by which an arriving tenant's usage may be below that of the next tenant in line, if
-/// that one holds slots. Without this credit, a light user would tie at each arrival, and could fall behind
-/// after a single grant.
+/// An arriving tenant may start with this much less usage than the next tenant in line, if that tenant holds slots. Without
+/// this credit, a tenant with a light load would tie on every arrival, and could fall behind after a single grant.
 const HEAD_START: Duration = Duration::from_secs(2);
 
 /// The slot limits of a queue.
@@ -226,8 +225,8 @@ impl<W> FairQueue<W> {
         });
     }
 
-    /// Counts one more slot towards a tenant's usage without taking one from the pool. Used for a resource
-    /// that the tenant holds elsewhere as a result of a grant here.
+    /// Counts one more slot towards a tenant's usage without taking one from the pool. Used when a grant from
+    /// this queue leads the tenant to hold a resource outside the queue.
     pub fn charge(&mut self, tenant: &TenantId, now: Duration) {
         self.update_tenant(tenant, now, |tenant| tenant.held += 1);
     }
@@ -317,8 +316,8 @@ impl<W> FairQueue<W> {
 
     /// Returns each tenant's longest wait among requests that are blocked only by the total number of slots.
     ///
-    /// A tenant is omitted if its held and requested slots, divided by its weight, do not exceed another
-    /// tenant's held slots, divided by that tenant's weight. The other tenant is then the cause of the wait.
+    /// A tenant is omitted if another tenant is the cause of its wait. That is the case if the other tenant holds at
+    /// least as many slots as this one holds and requests together. Both counts are divided by their tenant's weight.
     pub fn longest_waits(&self, now: Duration) -> BTreeMap<TenantId, Duration> {
         let held = self
             .tenants
@@ -420,7 +419,8 @@ impl<W> FairQueue<W> {
         started
     }
 
-    /// Returns the [next](Self::next_tenant) tenant if a slot is free, or else the first tenant that may use a spare slot.
+    /// Returns the tenant to serve. If a slot is free, it is the [next](Self::next_tenant) tenant in line.
+    /// Otherwise it is the first tenant that may use a spare slot.
     fn next_grantable(&mut self, now: Duration) -> Option<(TenantId, Vec<WorkScope>)> {
         if !self.slots.is_full() {
             return self.next_tenant(now);
@@ -443,7 +443,8 @@ impl<W> FairQueue<W> {
         self.is_scarce = is_scarce;
     }
 
-    /// Returns the next tenant in line, and the group of its first request that no tenant or scope limit blocks.
+    /// Returns the next tenant in line, and the key in `groups` of its first request that is not blocked by a
+    /// tenant or scope limit.
     fn next_tenant(&mut self, now: Duration) -> Option<(TenantId, Vec<WorkScope>)> {
         let mut passed = Bound::Unbounded;
         loop {
@@ -462,7 +463,6 @@ impl<W> FairQueue<W> {
         }
     }
 
-    /// Resets the usage of all tenants.
     fn reset_usage(&mut self, now: Duration) {
         self.tenants.retain(|id, tenant| {
             tenant.usage = Duration::ZERO;
@@ -495,7 +495,7 @@ impl<W> FairQueue<W> {
     }
 }
 
-/// Returns the delay that a request's priority adds to its due time.
+/// Returns the delay that a request's priority adds to its arrival time for ordering the queue.
 fn priority_delay(claim: &SlotRequest) -> Duration {
     PRIORITY_STEP * u32::from(claim.priority)
 }
@@ -609,7 +609,7 @@ impl<W> FairQueueTenant<W> {
         time.saturating_mul(held) / self.share.weight.max(1)
     }
 
-    /// Returns the group of the tenant's first request that no tenant or scope limit blocks.
+    /// Returns the key in `groups` of the tenant's first request that is not blocked by a tenant or scope limit.
     fn first_eligible(&self, usage: &SlotUsage) -> Option<Vec<WorkScope>> {
         if self.is_at_limit() {
             return None;

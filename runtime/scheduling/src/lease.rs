@@ -18,7 +18,8 @@ pub fn control_version(result: &ClusterPollResult) -> u64 {
     result.versions.values().copied().max().unwrap_or_default()
 }
 
-/// Whether every node has applied a control version or departed. A node that joins later applies it before it trusts its lease.
+/// Whether every node that is still in the cluster has applied the control version `version`. Nodes that join
+/// later do not matter, because they apply it before they trust their lease.
 pub fn is_applied_everywhere(result: &ClusterPollResult, version: u64) -> bool {
     control_version(result) >= version && result.nodes.iter().all(|node| node.applied >= version)
 }
@@ -47,7 +48,7 @@ pub struct NodeLease {
     renewed: Option<(Renewal, Duration)>,
     applied: u64,
     trusted_until: Duration,
-    /// A control version, and the value of `trusted_until` that takes effect once it is applied.
+    /// A control version that this node has yet to apply, and the value that `trusted_until` gets once it has.
     pending: Option<(u64, Duration)>,
     is_over: bool,
     received: Duration,
@@ -124,7 +125,7 @@ impl NodeLease {
             .collect()
     }
 
-    /// Handles a failed poll. The lease's validity is unchanged, and every peer gets a full period again.
+    /// Handles a failed poll. This node's lease stays valid as before, and the time that each peer has been silent is reset.
     pub fn on_failure(&mut self) {
         self.renewed = None;
         self.peers.clear();

@@ -79,10 +79,10 @@ impl std::fmt::Display for LimitOwner {
 /// A violated ledger invariant, which always indicates a bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum LedgerInvariantError {
-    /// The job exceeds a limit by more than incurred costs explain.
+    /// The job exceeds a limit, and incurred costs such as overruns do not account for all of the excess.
     #[error("the job is above its limit of {0}")]
     JobAboveLimit(Dimension),
-    /// A task exceeds a limit by more than incurred costs explain.
+    /// A task exceeds a limit, and incurred costs such as overruns do not account for all of the excess.
     #[error("{0} is above its limit of {1}")]
     TaskAboveLimit(TaskId, Dimension),
     /// The job's reserved total differs from the sum of its steps' reservations.
@@ -125,8 +125,7 @@ impl BudgetLedger {
         self.job.set_limits(limits);
     }
 
-    /// Sets a task's own limits, replacing any earlier ones. A task that is never opened is subject only to the job's
-    /// limits.
+    /// Sets a task's own limits, replacing any earlier ones. Without this call, a task is subject only to the job's limits.
     pub fn open_task(&mut self, task_id: TaskId, limits: BudgetLimits) {
         self.task_account(task_id).set_limits(limits);
     }

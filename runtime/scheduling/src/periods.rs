@@ -122,7 +122,7 @@ impl PeriodSpending {
 }
 
 /// Returns the first period and dimension in which 90% of the budget is spent. The next call may then be rejected,
-/// because its worst case could exceed the rest. `amounts` is in the order of [`Period::ALL`].
+/// because its worst case could exceed the remaining budget. `amounts` is in the order of [`Period::ALL`].
 pub fn nearly_spent(budget: &PeriodLimits, amounts: [&Amount; 3]) -> Option<(Period, Dimension)> {
     Period::ALL.into_iter().zip(amounts).find_map(|(period, spent)| {
         let is_near = |dimension: &Dimension| {

@@ -16,7 +16,7 @@ mod sequential;
 
 /// Maximum number of tenants in the tenant stage.
 const STAGE_TENANTS_MAX: usize = 100;
-/// The number of counted jobs to remember, so that a job that resumes and ends again counts only once.
+/// The number of recently counted job IDs that are remembered, so that a job that resumes and ends again counts only once.
 const COUNTED_JOBS_MAX: usize = 256;
 
 /// The maximum drop in the candidate's mean score, in thousandths, that still allows a rollout to advance
@@ -30,7 +30,7 @@ pub struct RolloutMachine {
     pub rollout: Rollout,
     tests: [SequentialTest; 4],
     counted: VecDeque<JobId>,
-    /// Set once enough jobs have started in this stage, while it waits for the open ones to finish.
+    /// Set while the stage waits for its running jobs to finish, after enough jobs have started in it.
     #[serde(default)]
     pub closing: Option<StageWait>,
     /// Jobs submitted before this time were covered by an earlier `StageWait`.
@@ -42,7 +42,7 @@ pub struct RolloutMachine {
     scores: [(u64, u64); 2],
 }
 
-/// The wait for a stage's open jobs. The first jobs to finish are a biased sample, because failures may be slow.
+/// A stage's wait for its unfinished jobs. The jobs that finish first are a biased sample, because failures may be slow.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StageWait {
     /// The time from which jobs that are still open count as failures.
@@ -138,7 +138,7 @@ impl RolloutMachine {
         (is_candidate, Some(trial))
     }
 
-    /// Counts a finished job, given as a tally of one job. This may roll back the candidate.
+    /// Counts a finished job. `job` is a tally that covers only this job. This may roll back the candidate.
     pub fn observe(&mut self, job_id: JobId, trial: Trial, job: RolloutTally) {
         self.stop_awaiting(job_id);
         let rollout = &mut self.rollout;
@@ -235,8 +235,8 @@ impl RolloutMachine {
         rollout.stage_jobs >= rollout.stage_jobs_needed && !rollout.is_at_end() && !rollout.is_in_doubt()
     }
 
-    /// Starts waiting for a stage's open jobs if enough jobs have started. `open` lists them with their
-    /// submission times, and `of_candidate` is how many of them run on the candidate.
+    /// If enough jobs have started in the stage, begins waiting for the unfinished ones. `open` lists the unfinished
+    /// jobs with their submission times, and `of_candidate` is how many of them run on the candidate.
     pub fn close_stage(&mut self, open: &[(Timestamp, JobId)], of_candidate: usize, now: Timestamp) {
         let started = self.rollout.stage_jobs as usize + of_candidate;
         let is_due =
@@ -305,8 +305,8 @@ fn mean_harm(
     }
 }
 
-/// Returns a job's cost, minus the typical cost per success if it succeeded, scaled to 0..1. Returns `None`
-/// until `before` has both a success and a cost.
+/// Returns a job's excess cost, scaled to 0..1. The excess is the whole cost for a failed job, and the cost minus the
+/// typical cost per success for a successful one. Returns `None` until `before` has both a success and a cost.
 ///
 /// One version has a higher mean of this value than another exactly when its cost per success is higher.
 /// Costs are in tokens if no model has a price.

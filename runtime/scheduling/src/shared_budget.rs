@@ -114,10 +114,10 @@ impl SharedAccount {
     }
 }
 
-/// The journals' totals, together with the row that was read before them.
+/// The spending totals from the journals, together with the `SharedAccount` row as it was read just before them.
 ///
-/// A busy row changes faster than the journals can be read, so a node that reread the journals after each
-/// conflict would starve.
+/// The row is kept so that the totals can be adjusted after a conflict instead of being read again. Rereading
+/// could starve a node, because a busy row changes faster than the journals can be read.
 #[derive(Debug, Clone)]
 pub struct JournalTotals {
     pub account: SharedAccount,
@@ -204,8 +204,7 @@ pub struct BudgetChunk {
     /// The hours with possibly unreported spending, each with the value of `total` at its end.
     log: Vec<(Timestamp, Amount)>,
     reserved: Amount,
-    /// The limit on `total + reserved`: the minimum of what the stored share and all shares proposed since
-    /// then allow.
+    /// The limit on `total + reserved`. It is the lowest limit among the stored share and all shares proposed since.
     ceiling: Amount,
     /// The share that was last confirmed.
     stored: NodeShare,
@@ -213,11 +212,11 @@ pub struct BudgetChunk {
     proposed: Option<NodeShare>,
     /// `None` until a sync under the current budget is confirmed.
     view: Option<SpendingView>,
-    /// The view that takes effect when the proposed row is confirmed.
+    /// The value that `view` gets when the proposed row is confirmed.
     next_view: Option<SpendingView>,
     /// The calls that did not fit since the last sync.
     waiting_calls: Vec<WorstCase>,
-    /// The row as it was last proposed, if that left a call waiting.
+    /// The last proposed row, if a call still had to wait after that proposal.
     blocked_at: Option<SharedAccount>,
     /// Whether a call has requested a reservation since the last tick.
     is_used: bool,
@@ -477,7 +476,6 @@ fn fits_within(amount: Amount, left: impl Fn(Dimension) -> Option<u64>) -> bool 
         .all(|of| left(of).is_none_or(|left| amount.get(of) <= left))
 }
 
-/// Returns the minimum in each dimension.
 const fn min_amount(one: Amount, other: Amount) -> Amount {
     one.minus(one.minus(other))
 }

@@ -94,7 +94,7 @@ pub fn encode(text: &str, encoding: Encoding) -> Option<Vec<u8>> {
     }
 }
 
-/// Whether equal bytes at any offset mean equal characters, because no character's bytes occur inside another's.
+/// Whether a byte match at any offset is also a character match. True if no character's bytes can occur inside another's.
 pub const fn is_self_synchronizing(encoding: Encoding) -> bool {
     !matches!(
         encoding,
@@ -116,7 +116,7 @@ pub fn decodes_to(bytes: &[u8], text: &str, encodings: &[Encoding]) -> bool {
         .any(|encoding| decode(bytes, *encoding).as_deref() == Some(text))
 }
 
-/// A run of characters that have the same widths.
+/// A run of characters that all have the same `text_width` and the same `source_width`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct WidthRun {
     text_offset: usize,

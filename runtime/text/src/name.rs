@@ -1,8 +1,8 @@
 //! Lenient matching of file names.
 //!
-//! Models often alter a file name: they compose characters that are decomposed on disk, add `./` or quotation
-//! marks, use the other slash, or change the case. Comparisons are tried from strictest to loosest, and the
-//! first with any match decides. If it matches several listed names, the name resolves to nothing.
+//! Models often alter a file name: they compose characters that are decomposed on disk, add `./` or quotation marks, use the
+//! other slash, or change the case. Comparisons are tried from strictest to loosest, and the first one that finds a match is
+//! used. If that comparison matches several known names, the given name is ambiguous and is not resolved.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;

@@ -14,8 +14,8 @@ const HTTPS_PORT: u16 = 443;
 /// The placeholder for the idempotency key in the URL of a write or a probe.
 pub const KEY_PLACEHOLDER: &str = "idempotency_key";
 
-/// The environment variable that passes an HTTP write's idempotency key to a probe that is a program, and so has no URL
-/// to put it in.
+/// The environment variable that passes an HTTP write's idempotency key to its probe if the probe is a program.
+/// Such a probe has no URL that could carry the key.
 pub const KEY_VARIABLE: &str = "IDEMPOTENCY_KEY";
 
 /// Returns the argument names that appear in braces in `template`.
@@ -131,7 +131,6 @@ fn percent_decode_fully(text: &str) -> Vec<u8> {
     signs
 }
 
-/// Parses two hexadecimal digits into a byte.
 fn parse_hex_byte(high: u8, low: u8) -> Option<u8> {
     let digit = |byte: u8| char::from(byte).to_digit(16);
     u8::try_from(digit(high)? * 16 + digit(low)?).ok()

@@ -319,8 +319,8 @@ fn chars_match(one: char, other: char) -> bool {
     plain(one) == plain(other)
 }
 
-/// Returns the number of characters of `other` that match a line-end hyphen: a hyphen, a hyphen and white space, or
-/// none if it splits a word. Parts are never joined next to a digit or before a capital letter.
+/// Returns how many characters of `other` match a line-end hyphen in `own`: 1 for a hyphen, 2 for a hyphen and white space,
+/// or 0 if the hyphen only splits a word. It never counts as splitting a word next to a digit or before a capital letter.
 fn match_line_end_hyphen(own: &[FoldedChar], at: usize, other: &[FoldedChar], place: usize) -> Option<usize> {
     if char_at(other, place) == Some('-') {
         let white = char_at(other, place + 1).is_some_and(|next| matches!(next, ' ' | '\n'));

@@ -21,8 +21,8 @@ const BYTES_MIN: usize = 4;
 /// Minimum length of a line of a secret. Shorter lines reveal little, and would match unrelated text.
 const LINE_BYTES_MIN: usize = 8;
 
-/// Minimum length of a secret for it to be matched also when punctuation and white space are ignored. Shorter values
-/// would match unrelated text.
+/// Secrets of at least this length are also matched with punctuation and white space ignored. Shorter ones
+/// would then match unrelated text.
 const STRIPPED_BYTES_MIN: usize = 12;
 
 /// Maximum depth of nested escapes that are decoded, such as JSON within a JSON string within a URL.
@@ -103,8 +103,8 @@ impl Redactor {
         }
     }
 
-    /// Returns the maximum length of an encoded secret, in bytes. A truncated text may start with a fragment of one
-    /// that is up to one byte shorter.
+    /// Returns the maximum length of an encoded secret, in bytes. A text whose start was cut off may begin with
+    /// part of a secret, and that part is shorter than this length.
     pub const fn match_bytes_max(&self) -> usize {
         self.match_bytes_max
     }
@@ -290,8 +290,8 @@ fn find_forms(
     apart
 }
 
-/// Appends a match to a list in which none ends after it. Overlapping matches are merged under the name of
-/// the longest, so that no part of either secret stays visible.
+/// Appends `new` to a list of matches, none of which may end after `new`. Overlapping matches are merged under
+/// the name of the longest, so that no part of either secret stays visible.
 fn push_merged(apart: &mut Vec<SecretMatch>, mut new: SecretMatch) {
     while let Some(last) = apart.pop_if(|last| last.range.end > new.range.start) {
         if last.range.len() > new.range.len() {

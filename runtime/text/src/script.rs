@@ -6,8 +6,8 @@ pub const fn is_unspaced(letter: char) -> bool {
     is_ideographic(letter) || is_syllabic(letter)
 }
 
-/// Whether this is a Han ideograph or kana. In these scripts a character is a third of a word or more, and a line may
-/// break anywhere.
+/// Whether this is a Han ideograph or kana. In these scripts, words have at most about three characters, and a
+/// line may break anywhere.
 pub const fn is_ideographic(letter: char) -> bool {
     matches!(letter,
         '\u{2e80}'..='\u{2fdf}' | '\u{3005}'..='\u{3007}' | '\u{3021}'..='\u{3029}' | '\u{3031}'..='\u{3035}'

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-/// Returns a line with a number that both sides have changed identically, if each side also has changes of its own. A
-/// merge would apply that change once, which is wrong if the number counts items that each side has added.
+/// Finds a line with a number that both sides changed to the same value, provided that each side also made other
+/// changes. A merge would apply that change once, which is wrong if the number counts items that each side has added.
 pub fn changed_by_both<'a>(base: &'a str, sides: [&'a str; 2]) -> Option<&'a str> {
     let mut counts: BTreeMap<&str, [usize; 3]> = BTreeMap::new();
     for (version, text) in [base, sides[0], sides[1]].into_iter().enumerate() {

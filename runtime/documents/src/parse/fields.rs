@@ -48,7 +48,7 @@ impl FieldWriter {
         self.name = Some(name);
     }
 
-    /// Writes a pending name that has no value, or whose nested values have their own names.
+    /// Writes the pending name by itself. Used if the name has no value, or if its nested values have their own names.
     pub(super) fn flush_name(&mut self, page: &mut PassageWriter) {
         let Some(name) = self.name.take() else {
             return;
@@ -158,8 +158,8 @@ pub(super) fn blob_placeholder(data: &str, start: usize) -> SpannedChars {
         .collect()
 }
 
-/// Whether a passage is only a placeholder for encoded data, possibly with a name, or a fragment of encoded data that
-/// spans several small chunks.
+/// Whether a passage holds only encoded data. That is either a placeholder for the data, possibly after a name,
+/// or one piece of a Base64 value that was split across several small chunks.
 pub(crate) fn is_only_data(passage: &str, is_json: bool) -> bool {
     let start = passage
         .strip_suffix(" characters omitted]")

@@ -49,8 +49,8 @@ fn first_table_row(rows: &[Vec<String>]) -> usize {
     wide.filter(|_| !is_short_header).unwrap_or(0)
 }
 
-/// Whether the row `groups` labels groups of the columns in the row `names`: one of its cells spans two
-/// names, and `names` looks like a header row and not like data.
+/// Whether the row `groups` holds labels for groups of columns. It does if one of its cells spans two cells of
+/// the next row, `names`, and `names` looks like a header row rather than data.
 fn has_groups(groups: &[String], names: &[String], data: &[String]) -> bool {
     let is_value = |cell: &String| is_number(cell) || is_free_text(cell);
     let pairs = || groups.iter().zip(names);
@@ -78,7 +78,7 @@ fn has_groups(groups: &[String], names: &[String], data: &[String]) -> bool {
         && !pairs().any(|(group, name)| is_number(group) || is_value(name))
 }
 
-/// Whether `names` has a label above a number or an address in `data`, which is rare between two data rows.
+/// Whether a column has a label in `names` and a number or an address in `data`. This is rare if both are data rows.
 pub(crate) fn has_label_above_value(names: &[String], data: &[String]) -> bool {
     names.iter().zip(data).any(|(name, cell)| {
         !name.is_empty()

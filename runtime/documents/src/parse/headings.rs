@@ -25,7 +25,7 @@ pub(super) struct Underline {
 }
 
 impl Headings {
-    /// Returns the titles, which the passages below them share.
+    /// Returns the titles of the open headings, in an `Arc` that all passages below them share.
     pub(super) fn titles(&self) -> Arc<[Arc<str>]> {
         Arc::clone(&self.titles)
     }

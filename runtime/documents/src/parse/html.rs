@@ -76,7 +76,7 @@ struct MarkupReader<'a> {
     outline: &'a MarkupOutline<'a>,
     page: &'a mut PassageWriter,
     open_inlines: Vec<OpenInline>,
-    /// The placement of the most recently read text.
+    /// The properties that the most recently read text inherits from its enclosing elements.
     placement: TextPlacement,
     lines: LineReader,
     is_superscript: bool,
@@ -217,7 +217,7 @@ impl MarkupReader<'_> {
         }
     }
 
-    /// Handles a tag that ends a passage or, within a table row, a word.
+    /// Handles a block-level tag. It ends the current passage, except in a table row, where it only separates words.
     fn handle_block_tag(&mut self, range: TextRange) {
         if self.row.is_some() {
             self.open_inlines.clear();

@@ -49,7 +49,7 @@ struct JsonReader<'a> {
     at: usize,
     page: &'a mut PassageWriter,
     fields: FieldWriter,
-    /// Consecutive strings of an array that are the lines of one text.
+    /// Buffers consecutive strings of an array that together form one multi-line text.
     lines: SpannedChars,
 }
 
@@ -131,7 +131,6 @@ impl JsonReader<'_> {
         }
     }
 
-    /// Writes the buffered lines.
     fn flush(&mut self) {
         if !self.lines.is_empty() {
             let lines = std::mem::take(&mut self.lines);

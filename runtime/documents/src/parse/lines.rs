@@ -73,7 +73,6 @@ impl LineReader {
         }
     }
 
-    /// Pushes `text`, which starts at offset `start`.
     pub(super) fn push_str(&mut self, text: &str, start: usize, page: &mut PassageWriter) {
         for (at, letter) in text.char_indices() {
             self.push(letter, (start + at, start + at + letter.len_utf8()), page);

@@ -104,7 +104,7 @@ fn parse_at(
     }
 }
 
-/// Returns an empty table header that `rows` can follow.
+/// Returns a Markdown table header with blank labels, to be prepended to `rows` so that they parse as a table.
 fn empty_header(columns: usize, rows: &str) -> String {
     let quote = if rows.starts_with('>') { "> " } else { "" };
     let [labels, rule] = [" |", "-|"].map(|cell| cell.repeat(columns));
@@ -142,7 +142,6 @@ pub(crate) fn closes_fence(line: &str, opened: &str) -> bool {
     parse_fence(line).is_some_and(|(marker, behind)| behind.is_empty() && marker.starts_with(opened))
 }
 
-/// Whether a fence's info string names Markdown.
 pub(crate) fn is_markdown(info: &str) -> bool {
     let language = info.split([' ', ',', '{', '\t']).next().unwrap_or_default();
     ["markdown", "md", "mdx", "gfm", "commonmark", "rmd", "qmd"]
@@ -290,8 +289,8 @@ impl MarkdownReader<'_> {
         }
     }
 
-    /// Writes `words`. Their characters map to the source at `start` if they appear there verbatim, and otherwise to
-    /// the whole of `range`.
+    /// Writes `words`. If they appear verbatim in the source at `start`, each character maps to its own
+    /// position there. Otherwise every character maps to the whole of `range`.
     fn write_words(&mut self, words: &CowStr<'_>, start: usize, range: &ops::Range<usize>) {
         self.page.work += words.len() as u64;
         let stands_there = self.text[start..].starts_with(words.as_ref());

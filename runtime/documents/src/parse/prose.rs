@@ -37,7 +37,7 @@ struct BlockStart {
     block: ProseBlock,
 }
 
-/// The result of passing lines to a block.
+/// How far a block extends into the lines that it was given.
 #[derive(Debug, Clone, Copy)]
 enum BlockExtent {
     /// The block ended after this many lines.

@@ -63,7 +63,7 @@ struct SettingsReader<'a> {
     fields: FieldWriter,
     open: Option<OpenMultilineString>,
     lines: LineReader,
-    /// Saved while a multi-line string uses its name as the heading.
+    /// The previous heading, saved while the name of a multi-line string serves as the heading.
     saved_heading: SavedHeading,
     in_comment: bool,
 }

@@ -97,8 +97,8 @@ impl SourceCommentReader<'_> {
         }
     }
 
-    /// If `content` starts a block comment or docstring, returns the length of its opening marker and its closing
-    /// marker.
+    /// If `content` starts a block comment or docstring, returns the length of the opening marker and the text
+    /// of the closing marker.
     fn block_opening(&self, content: &str) -> Option<(usize, &'static str)> {
         let block = self
             .comments

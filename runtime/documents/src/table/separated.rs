@@ -151,8 +151,8 @@ fn check_size(text: &str, dialect: CsvDialect) -> Result<(), UserError> {
     )))
 }
 
-/// Whether `text` starts with exactly these cells. This detects a stray quotation mark, which the parser
-/// silently drops or treats as joining rows.
+/// Whether the source `text` starts with exactly the cells of `record`. This detects a stray quotation mark,
+/// which makes the CSV parser silently drop the mark or join rows.
 fn matches_source(record: &csv::StringRecord, text: &str) -> bool {
     record
         .iter()

@@ -17,7 +17,7 @@ use super::tree::{FileChanges, FileTree};
 pub struct Checkout {
     directory: WorkDirectory,
     snapshot: DirectorySnapshot,
-    /// Files that the last read found changed, but that are excluded from the tree.
+    /// Files that had changed at the last `read_changes` but are excluded from the tree.
     pub excluded_changes: Vec<Arc<str>>,
 }
 

@@ -82,7 +82,6 @@ impl DirectoryHandle {
         Ok((parent.ok_or(io::ErrorKind::InvalidInput)?, name))
     }
 
-    /// Reads a file or a link.
     pub(super) fn read(&self, name: &str) -> io::Result<Arc<TreeEntry>> {
         let file = match openat(&self.0, name, OPEN_FLAGS, Mode::empty()) {
             Err(Errno::LOOP) => {

@@ -51,8 +51,8 @@ pub struct IgnoreRules {
     files: Vec<(usize, Arc<Gitignore>)>,
     /// Whether the directory itself is ignored. If so, no rule can include its contents again.
     pub(super) ignores_all: bool,
-    /// The input directory and its stored copy, used to read ignore files that the copy lacks, such as ones that ignore
-    /// themselves.
+    /// The input directory, and the tree that was read from it. Ignore files that are missing from the tree,
+    /// such as ones that ignore themselves, are read from the directory.
     input: Option<(Arc<DirectoryHandle>, Arc<FileTree>)>,
     /// For a working copy, the rules from outside its root.
     outer: Option<Arc<Self>>,
@@ -96,7 +96,7 @@ impl IgnoreRules {
         rules
     }
 
-    /// Adapts the rules to a working copy of `input` that started as `base`.
+    /// Adapts the rules to a working copy of the directory `input`. `base` is the tree that the copy started with.
     #[must_use]
     pub fn for_copy(mut self, input: &Path, base: Arc<FileTree>) -> Self {
         self.input = DirectoryHandle::open(input)
@@ -110,7 +110,8 @@ impl IgnoreRules {
         self.input.as_ref().map(|(input, _)| &**input)
     }
 
-    /// Returns the rules inside the root or a subdirectory, given its path with a trailing slash and its ignore file.
+    /// Returns the rules that apply inside a directory. `prefix` is its path with a trailing slash (empty for
+    /// the root), and `own` is its ignore file.
     pub(super) fn enter(&self, prefix: &str, own: Option<Arc<TreeEntry>>) -> Self {
         let mut inner = self.clone();
         inner.ignores_all = prefix
@@ -150,8 +151,8 @@ impl IgnoreRules {
             || !is_directory && self.was_ignored(&path[self.project.len()..])
     }
 
-    /// Whether the input has an ignored file at `path`. It remains ignored if the rules change, because a patch cannot
-    /// create a file that already exists.
+    /// Whether the input directory has a file at `path` that was ignored originally. Such a file stays ignored
+    /// even if the rules change, because a patch cannot create a file that already exists.
     pub(super) fn was_ignored(&self, path: &str) -> bool {
         self.input
             .as_ref()

@@ -28,7 +28,7 @@ const BUILD_OUTPUT_DIRS: [&str; 7] = [".next", "_build", "bin", "build", "dist",
 /// Maximum number of entries in ignored directories that are checked for changes before each command.
 const WATCHED_MAX: usize = 20_000;
 
-/// Maximum size of an ignored file that is copied if no sandbox view is available.
+/// Maximum size of an ignored file that is copied into a working copy if the machine cannot create a `SandboxView`.
 const COPIED_BYTES_MAX: u64 = 1024 * 1024;
 
 /// The state of a job's input that all its working copies share.
@@ -36,7 +36,7 @@ pub struct WorkspaceProject {
     pub commands: WorkspaceCommandConfig,
     pub base: Arc<FileTree>,
     pub rules: IgnoreRules,
-    /// Ensures that the warning about a missing sandbox view is logged only once.
+    /// Ensures that the failure to create a `SandboxView` is logged only once.
     pub no_view_warning: Once,
 }
 
@@ -50,7 +50,7 @@ pub struct OverlayMask {
     /// The outermost visible entries.
     visible: Vec<PathBuf>,
     hidden: Vec<PathBuf>,
-    /// Files and directories whose changes would be visible, with their last change times.
+    /// The files and directories that are checked to detect an outdated mask, each with its last change time.
     watched: Vec<(PathBuf, Option<(i64, i64)>)>,
 }
 
@@ -246,9 +246,9 @@ impl OverlayMask {
         Ok(true)
     }
 
-    /// If `is_new`, gives the copy's unchanged files their modes and modification times from the input, so
-    /// that existing build output remains valid. Sets the times of changed files to now, so that they are
-    /// newer than that output.
+    /// Sets the modification time of each file that differs from the input to now, so that it is newer than
+    /// existing build output. If `is_new`, also gives unchanged files the modes and times that they have in the
+    /// input, so that existing build output remains valid.
     pub fn set_times(&self, tree: &FileTree, copy: &Path, is_new: bool) {
         let Some(input) = DirectoryHandle::open(&self.input)
             .ok()
@@ -283,7 +283,7 @@ impl OverlayMask {
         }
     }
 
-    /// Returns the ignored files outside ignored directories that programs have changed since the last call.
+    /// Returns the ignored files that programs have changed since the last call. Omits files inside ignored directories.
     pub fn take_changed(&mut self, copy: &Path) -> Vec<PathBuf> {
         self.visible
             .extract_if(.., |path| {
@@ -298,7 +298,8 @@ impl OverlayMask {
         self.dependency_dirs.iter().any(|root| path.starts_with(root))
     }
 
-    /// Fallback for a new copy without a sandbox view: links the dependency directories and copies small ignored files.
+    /// Fallback for a new working copy without a `SandboxView`: links the dependency directories and copies
+    /// small ignored files.
     pub fn populate_without_view(&self, project: &WorkspaceProject, copy: &Path) -> io::Result<()> {
         for installed in project.dependencies() {
             // The name already exists in the copy if git tracks it.

@@ -28,7 +28,8 @@ pub fn rebase(base: &FileTree, own: &FileTree, newest: &FileTree) -> RebaseOutco
     }
 }
 
-/// Merges one file, which may be missing on any side. The error names the line of a conflict, if it has one.
+/// Merges one file, which may be missing on any side. The error gives the line of the conflict, or is empty if
+/// no line applies.
 pub(super) fn merge_file(
     base: Option<&Arc<TreeEntry>>,
     newest: Option<&Arc<TreeEntry>>,

@@ -77,8 +77,8 @@ pub fn scan(
     Ok(scan.found)
 }
 
-/// Adds files to `after` that have moved to an ignored path since `before`. Otherwise such a move would look like a
-/// deletion.
+/// Finds files that have moved to an ignored path since the snapshot `before`, and adds them to the snapshot
+/// `after`. Otherwise such a move would look like a deletion.
 pub(super) fn recover_moved_files(
     root: &Path,
     before: &DirectorySnapshot,

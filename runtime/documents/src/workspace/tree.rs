@@ -29,7 +29,7 @@ pub const FILE_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Maximum number of directories in a file's path.
 pub const DEPTH_MAX: usize = 64;
 
-/// The minimum and maximum sizes at which a stored tree is split into another blob.
+/// Size bounds for the blobs of a stored tree: a blob may end once it has the first size, and must end at the second.
 const PACK_BYTES: [usize; 2] = [1024 * 1024, 8 * 1024 * 1024];
 
 /// The file types that git distinguishes.

@@ -101,7 +101,7 @@ pub(super) struct StreamedCall {
     arguments: String,
 }
 
-/// Returns the index of the call that a streamed piece belongs to. `calls` ends with the call of the previous piece.
+/// Returns the index of the tool call that a streamed piece belongs to, and moves that call to the end of `calls`.
 fn call_index(piece: &Object, calls: &mut Vec<StreamedCall>) -> u64 {
     let id = piece.text("id");
     let function = piece.object("function");

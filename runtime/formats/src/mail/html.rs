@@ -36,7 +36,7 @@ struct HtmlTable {
     /// The blocks before the table, in the enclosing cell or body.
     before: Vec<TextBlock>,
     rows: Vec<Vec<SourceCell>>,
-    /// For each column, the number of further rows that a cell above spans.
+    /// For each column, the number of rows that are still covered by the `rowspan` of a cell above.
     covered: Vec<usize>,
     /// The columns and rows that the open cell spans.
     open_cell: Option<(usize, usize)>,

@@ -52,7 +52,7 @@ pub(super) fn read(
     }
 }
 
-/// Reads a slide and its related parts. A part that was visited before counts against the budget again.
+/// Reads a slide and its related parts. A part that is read repeatedly is charged to `budget` each time.
 fn slide_blocks(
     package: &mut Package,
     name: &str,

@@ -150,7 +150,7 @@ impl SheetLine<'_> {
     }
 }
 
-/// Returns the number of lines in the table whose header is the first line, or 1 if that line is not a header.
+/// Returns the number of lines in the table that starts at `lines[0]`, or 1 if that line is a title rather than a header.
 fn table_length(lines: &[SheetLine]) -> usize {
     if is_title(lines) {
         return 1;

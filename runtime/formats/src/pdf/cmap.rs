@@ -9,7 +9,7 @@ use super::token::{PdfTokenizer, Token};
 pub(super) struct CharacterMap {
     /// Code space ranges: a code length, and the first bytes of codes with that length.
     spaces: Vec<(usize, RangeInclusive<u8>)>,
-    /// Maps a range's first code to its last code and the first code's target. Targets increase by one along the range.
+    /// Ranges by first code. Each value holds the last code and the first code's target. Targets increase by one per code.
     ranges: BTreeMap<u32, (u32, Vec<u16>)>,
     singles: BTreeMap<u32, Vec<u16>>,
 }
@@ -63,7 +63,7 @@ impl CharacterMap {
         Some(space.0)
     }
 
-    /// Returns UTF-16 text, or a glyph id as the only unit.
+    /// Returns what `code` maps to: UTF-16 text, or a single element that is a glyph id.
     pub(super) fn get(&self, code: u32) -> Option<Vec<u16>> {
         if let Some(units) = self.singles.get(&code) {
             return Some(units.clone());

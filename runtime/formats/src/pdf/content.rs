@@ -71,7 +71,8 @@ pub(super) struct Interpreter<'a> {
     budget: &'a mut ByteBudget,
     fonts: Vec<Font>,
     font_indexes: HashMap<*const Dictionary, usize>,
-    /// Whether each form may show text or images. One that cannot, such as a logo on each page, is unpacked only once.
+    /// Whether each form `XObject` may show text or images. A form that cannot, such as a vector logo, is
+    /// unpacked only once.
     relevant_forms: HashMap<*const Stream, bool>,
     open_forms: Vec<*const Stream>,
     fragments: Fragments,
@@ -230,7 +231,6 @@ impl<'a> Interpreter<'a> {
         Ok(self.font_indexes.get(&key).copied())
     }
 
-    /// Draws a form or an image.
     fn draw_xobject(
         &mut self,
         stream: &'a Stream,

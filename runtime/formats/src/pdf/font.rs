@@ -41,8 +41,8 @@ pub(super) struct Glyph {
 }
 
 enum FontEncoding {
-    /// Single-byte codes. Holds the font, reduced to the entries that determine its encoding, and its lazily probed
-    /// glyphs.
+    /// Single-byte codes. Holds the font entries that determine the encoding, and the glyph table, which is
+    /// built on first use.
     Simple(Dictionary, OnceCell<Vec<Glyph>>),
     Identity,
     Mapped(CharacterMap),

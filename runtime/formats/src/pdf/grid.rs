@@ -17,7 +17,7 @@ const IRREGULAR_ROWS_MAX: usize = 2;
 /// Maximum length of a line in a header cell. A longer one is prose with a wide space in it.
 const HEADER_LINE_BYTES_MAX: usize = 70;
 
-/// Maximum mean fragment length of a page that may be sorted by position. Columns of text have longer lines.
+/// A page is sorted by position only if its mean fragment length is at most this. Longer fragments suggest columns of prose.
 const SORTED_CELL_BYTES_MAX: usize = 20;
 
 type Cell<'a> = &'a [Fragment];
@@ -65,7 +65,8 @@ pub(super) struct PdfTable {
     pub(super) rows: Vec<Vec<String>>,
 }
 
-/// Returns the tables of a page. A page that is one large table, but is not drawn row by row, is sorted by position.
+/// Returns the tables of a page. If the page is one large table that was not drawn row by row, sorts
+/// `fragments` by position.
 pub(super) fn find_tables(fragments: &mut Vec<Fragment>) -> Vec<PdfTable> {
     let drawn = tables_in_order(fragments);
     let covered = |tables: &[PdfTable]| {

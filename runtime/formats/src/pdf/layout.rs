@@ -10,7 +10,7 @@ use crate::text::TextBuilder;
 const HEADING_RATIOS: [f64; 3] = [1.7, 1.35, 1.15];
 const HEADING_BYTES_MAX: usize = 120;
 
-/// Height in points below which a table has reached the end of its page.
+/// A table that ends less than this many points above the bottom of its page may continue on the next page.
 const BOTTOM_MARGIN: f64 = 150.0;
 
 #[derive(Default)]
@@ -108,8 +108,8 @@ impl Layout {
     }
 }
 
-/// Whether most cells are numbers that do not look like a header's years or dates: one is an amount such as `1,250` or `7.5`,
-/// or the first cell is a number other than a year.
+/// Whether a row is data rather than a header of years or dates. It is if it has a check box, or if most cells
+/// are numbers and either one is an amount (`1,250`, `7.5`) or the first is a number other than a year.
 fn is_data(row: &[String]) -> bool {
     let is_number = |cell: &&String| cell.contains(char::is_numeric) && !cell.contains(char::is_alphabetic);
     let is_amount = |cell: &String| cell.contains(',') || cell.matches('.').count() == 1;

@@ -1,4 +1,5 @@
-//! Reads the HTTP response to a tool call. rmcp's own client would drop a result's unknown keys, which may be all of it.
+//! Reads the HTTP response to a tool call. rmcp's client is bypassed because it drops unknown keys, which may
+//! be the whole result.
 
 use std::io;
 use std::sync::Arc;

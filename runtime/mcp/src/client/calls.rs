@@ -1,8 +1,8 @@
 //! Runs one tool call, including the server's requests for input, and cancellation.
 //!
-//! A question from the server ends the call without an effect. The person's answer comes back as an argument
-//! whose name is derived from the question, so it cannot answer a different question. The call then starts
-//! over, and the server asks again, with its state for that question.
+//! If the server asks a question, the call ends without an effect. It is later sent again with the person's
+//! answer as an extra argument, and the server asks again, supplying its state for that question. The
+//! argument's name is derived from the question, so that the answer cannot be applied to a different question.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ const ROUNDS_MAX: usize = 10;
 /// Maximum length of a server's message in a question, so that the instructions for the answer are never truncated.
 const MESSAGE_CHARS_MAX: usize = 800;
 
-/// Cancels a request when it is dropped before the response.
+/// A guard that cancels its request if the guard is dropped before the response arrives.
 struct CancelOnDrop(Option<(Peer<RoleClient>, RequestId)>);
 
 impl Drop for CancelOnDrop {

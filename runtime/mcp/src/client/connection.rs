@@ -36,8 +36,8 @@ use super::pipes::{Pipes, Symptom};
 /// server that ignores the current revision's handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// The time for which a cached tool list is trusted for reads. The current revision sends no unsolicited change
-/// notifications.
+/// The time for which read-only calls trust a cached tool list. The list must expire because the current
+/// protocol revision sends no unsolicited change notifications.
 const LIST_AGE_MAX: Duration = Duration::from_mins(1);
 
 /// Maximum number of pages and bytes in a tool list.
@@ -57,13 +57,14 @@ pub(super) struct McpConnection {
     service: RunningService<RoleClient, McpClientHandler>,
     pub(super) reporter: FailureReporter,
     pub(super) silence_max: Duration,
-    /// Redacts only credentials. A tool list must not depend on the other variables, which differ between machines.
+    /// Redacts only credentials from the tool list. Other variables differ between machines, so the list must
+    /// not depend on them.
     credentials: Redactor,
     clock: SystemClock,
     /// The latest list, and when it was requested.
     tools: Mutex<Option<(Duration, ToolFingerprints)>>,
-    /// Whether the server may remember earlier calls, because it is a process of this connection or has issued a
-    /// session id.
+    /// Whether the server may remember earlier calls. True for a stdio server, and for an HTTP server that has
+    /// issued a session id.
     has_session: Arc<AtomicBool>,
 }
 
@@ -319,7 +320,6 @@ impl McpConnection {
         Ok(tools)
     }
 
-    /// Fetches the server's tool list.
     pub(super) async fn list(&self) -> Result<BTreeMap<String, ListedTool>, WriteOutcome> {
         let failed = |what| WriteOutcome::NotSent(self.reporter.describe_failure(what));
         let mut tools = BTreeMap::new();
@@ -357,7 +357,7 @@ impl McpConnection {
     }
 }
 
-/// Returns the handshake to try on a new connection after detection of the protocol revision has failed, if any.
+/// After detection of the protocol revision has failed, returns the handshake to try on a new connection, if there is one.
 fn fallback_handshake(error: &ClientInitializeError) -> Option<ClientLifecycleMode> {
     match error {
         // A slow server read both handshakes, and accepted the first.

@@ -73,7 +73,7 @@ impl Client {
             .map_err(|error| root_cause(&error))
     }
 
-    /// Returns a server's authorizer, and a request without a token to which the server responds with its challenge.
+    /// Returns a server's authorizer and a probe request. The probe has no token, so the server responds with its challenge.
     fn authorizer(
         &self,
         server: &McpServer,

@@ -1,8 +1,8 @@
 //! OAuth tokens for one tenant and server. rmcp implements the protocol; this module stores the tokens in the control
 //! store.
 //!
-//! A refresh token may be valid only once, and reusing it can revoke the login. So a process first takes a lease on the
-//! row, and all others wait for its result.
+//! A refresh token may be valid only once, and reusing it can revoke the login. A process therefore leases the
+//! login's row before it renews the tokens, and other processes wait for the result.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -111,8 +111,8 @@ impl Authorizer {
         }
     }
 
-    /// Returns a fresh token other than `rejected`, renewing it if necessary. `challenge` is the server's challenge for
-    /// the rejected token.
+    /// Returns an unexpired token other than `rejected`, and renews the login if necessary. `challenge` is the
+    /// `WWW-Authenticate` header with which the server rejected that token.
     pub(super) async fn token_except(
         self: &Arc<Self>,
         rejected: Option<&str>,
@@ -218,7 +218,7 @@ impl Authorizer {
         Ok((manager, store))
     }
 
-    /// Returns the configured scopes, or else the scopes that the server advertises or has demanded.
+    /// Returns the configured scopes. If none are configured, returns those that the server advertises or has demanded.
     pub(super) async fn scopes(&self, manager: &AuthorizationManager, login: &Login) -> Vec<String> {
         let mut scopes = match &self.settings.scopes {
             Some(scopes) => scopes.split_whitespace().map(str::to_owned).collect(),
@@ -249,8 +249,8 @@ impl Authorizer {
         Ok(())
     }
 
-    /// Returns the name of the login's row. With client credentials it depends on the client's secret, so only a bundle
-    /// that has the secret finds the tokens.
+    /// Returns the name of the control store row that holds the login. With client credentials, the name
+    /// depends on the client's secret, so only a bundle that has the secret can find the tokens.
     pub(super) fn row_name(&self) -> String {
         let client = self.settings.client_credentials.then_some(&self.settings);
         format!(

@@ -1,5 +1,5 @@
 //! Installs the packages that `npx` and `uvx` would download at every start. A sandboxed server has no network and a
-//! fresh home directory, so each package is installed once, into a directory whose name is derived from it.
+//! fresh home directory, so each package is installed once, into a directory whose name is derived from the package.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -17,8 +17,8 @@ use tokio::time::sleep;
 use super::responses;
 use super::revision::adjust_capabilities;
 
-/// The delay before non-message output is searched for responses. The output may only be a log of a response
-/// that is about to follow.
+/// The delay before output that is not a valid MCP message is searched for responses. The delay is needed
+/// because such output may only be a log entry about a response that is still to come.
 const SALVAGE_DELAY: Duration = Duration::from_millis(500);
 
 /// Maximum size of the buffered non-message output.
@@ -30,7 +30,7 @@ const QUEUE_MAX: usize = 16;
 /// Capacity of the queue of outgoing messages. Sending fails if it is full.
 const UNSENT_MAX: usize = 4096;
 
-/// Maximum number of characters of a non-message line that are quoted in a symptom.
+/// Maximum number of characters that a `Symptom` quotes from a line that is not an MCP message.
 const NOISE_CHARS_MAX: usize = 200;
 
 /// The latest behavior of a server that could explain a failure, such as its exit or stray output.

@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-/// Returns the content, followed by the structured content if it differs. The latter is not appended for a
-/// program, because it parses the text.
+/// Returns the result's content, followed by its structured content if the two differ. The structured content
+/// is not appended if the caller is a program, because a program parses the text.
 pub(super) fn result_text(result: &Value, is_for_program: bool) -> String {
     let blocks = block_texts(&result["content"]);
     let text = blocks.join("\n");

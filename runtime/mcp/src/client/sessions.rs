@@ -1,8 +1,8 @@
 //! Prevents a call from running against a different server state than its caller expects.
 //!
-//! A server may remember a selected project or a page. A new connection has none of that state, and another task of the
-//! job may have changed it. Reads can be repeated to restore it, but writes cannot. If it cannot be restored, a model
-//! is notified, and a program's call needs a person's approval.
+//! A server may remember a selected project or a page. That state is lost on a new connection, and another task of
+//! the job may change it. Reads can be repeated to restore it, but writes cannot. If the state cannot be restored and
+//! the caller is a model, the model is notified. If the caller is a program, the call needs a person's approval.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,11 +42,11 @@ pub(super) struct McpSession {
     calls: usize,
     /// The step position from which the calls in `lost` were replayed on this connection to restore the server's state.
     restored_from: Option<usize>,
-    /// The tasks that were notified of a lost session, until their model has responded to the notice.
+    /// The tasks that were told that the session was lost, and whose model has not yet responded to that notice.
     notified: BTreeSet<TaskId>,
     /// The tasks that no longer depend on the state of earlier connections.
     ready: BTreeSet<TaskId>,
-    /// The reads of each task, or `None` if its calls cannot be repeated.
+    /// Each task's read-only calls, kept for restoring the server's state. `None` if the task's calls cannot be repeated.
     reads: BTreeMap<TaskId, Option<Vec<ToolCall>>>,
     last_caller: Option<TaskId>,
 }
@@ -162,8 +162,8 @@ impl McpSession {
         }
     }
 
-    /// Repeats the lost calls, starting at position `from`. Returns false if they cannot be repeated, for example
-    /// because one is a write, or if one now fails.
+    /// Repeats the calls in `lost` from step position `from` on. Returns false if one of them fails, or if they
+    /// cannot be repeated, for example because one is a write.
     async fn repeat_lost(
         &mut self,
         call: &NextCall<'_>,
@@ -224,8 +224,8 @@ async fn repeat_reads(call: &NextCall<'_>, reads: &[ToolCall]) -> Result<bool, W
     Ok(true)
 }
 
-/// Returns the position of the last lost-session notice in a task's current attempt, and whether its model has
-/// responded since.
+/// Finds the last lost-session notice in the current attempt of the call's task. Returns the notice's step
+/// position, and whether the task's model has responded since.
 async fn last_loss_notice(call: &NextCall<'_>) -> Result<Option<(usize, bool)>, StoreError> {
     let ToolContext { job_id, task_id, .. } = *call.context;
     let steps = call.store.steps(job_id).await?;

@@ -12,12 +12,12 @@ use anthill_contracts::ports::model::{Message, ModelRequest};
 
 use crate::config::ProviderConfig;
 
-/// The number of leading prompt bytes that determine the placement, about 1,000 tokens. A shorter prompt is cheap to
-/// evaluate again.
+/// The number of leading prompt bytes (about 1,000 tokens) that select the server and slot. A shorter prompt
+/// needs no affinity, because it is cheap to evaluate again.
 const PREFIX_BYTES: usize = 4096;
 
-/// Maximum number of requests in flight per placement. Further ones spill over to the next placement, so that
-/// a large `map` node still uses every slot.
+/// Maximum number of requests in flight per `ServerPlacement`. Further requests spill over to the next server
+/// or slot, so that a large `map` node still uses every slot.
 const QUEUE_MAX: usize = 8;
 
 /// The time for which a server is avoided after a failure.
@@ -42,7 +42,7 @@ struct AffinityState {
     avoided_until: BTreeMap<usize, Duration>,
 }
 
-/// Counts a request as in flight at its placement until dropped.
+/// Counts a request as in flight on its server and slot until this guard is dropped.
 pub(crate) struct PlacementGuard<'a> {
     affinity: &'a Affinity,
     pub(crate) placement: ServerPlacement,
@@ -116,7 +116,7 @@ impl Drop for PlacementGuard<'_> {
     }
 }
 
-/// Returns the rank of a placement for a prefix. Daemons of different versions must agree on it, so its input is fixed.
+/// Ranks a server and slot for a prefix. The hash input must never change, because daemons of all versions must agree.
 fn rendezvous_hash(prefix: Digest, placement: ServerPlacement) -> Digest {
     let ServerPlacement { server, slot } = placement;
     let name = format!("Placement {{ server: {server}, slot: {slot:?} }}");

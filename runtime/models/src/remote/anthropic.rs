@@ -26,7 +26,6 @@ const REASONING_BLOCK_TYPES: [&str; 2] = ["thinking", "redacted_thinking"];
 /// tool calls adds more blocks than this.
 const LOOKBACK_BLOCKS: usize = 20;
 
-/// Returns the body of a request.
 pub(crate) fn body(wire: &BodyContext<'_>) -> Value {
     let request = wire.request;
     let mut body = json!({ "model": request.model.name(), "max_tokens": wire.limit, "stream": true });

@@ -113,8 +113,8 @@ impl BodyContext<'_> {
         Some(json!({ "type": kind, "text": text, field: marker }))
     }
 
-    /// Adds the top-level cache fields. Returns the names of the request's optional parts that are not a single body
-    /// field.
+    /// Adds the top-level cache fields. Returns which of these optional parts the request contains: cache
+    /// markers, a schema, and earlier reasoning.
     pub(super) fn add_cache_fields(&self, body: &mut Value) -> Vec<&'static str> {
         let caches_all = self.is_cached && self.request.hints.continues;
         match self.marker {

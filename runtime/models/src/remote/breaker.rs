@@ -24,11 +24,11 @@ const PROBE_WAIT_FIRST: Duration = Duration::from_secs(1);
 /// Maximum delay between a failed probe and the next one.
 const PROBE_WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// Maximum time to leave probing to other nodes if this node's latest attempt failed too.
+/// Maximum time that this node lets other nodes probe on its behalf, if its own latest attempt also failed.
 const CONFIRMED_DEFERRAL_MAX: Duration = Duration::from_mins(1);
-/// Maximum time to leave probing to other nodes if only they have seen the outage.
+/// Maximum time that this node lets other nodes probe on its behalf, if it knows of the outage only from their reports.
 const UNCONFIRMED_DEFERRAL_MAX: Duration = Duration::from_secs(10);
-/// The time after an outage starts during which reports from other nodes cannot start another one.
+/// For this long after an outage starts, reports from other nodes cannot open the breaker again.
 const PEER_REPORT_COOLDOWN: Duration = Duration::from_mins(10);
 
 /// The circuit breaker of one model.
@@ -39,7 +39,7 @@ pub(crate) struct CircuitBreaker {
     /// Whether the provider is assumed to exist, so that failures may open the breaker.
     is_trusted: bool,
     outage: Option<Outage>,
-    /// The time at which this node may probe if other nodes are ahead of it.
+    /// The earliest time at which this node may probe, given the nodes ahead of it in the probe order.
     probe_at: Duration,
     /// The earliest time at which reports from other nodes can start an outage.
     peer_cooldown_until: Duration,

@@ -285,8 +285,8 @@ fn unique_id(id: &str, taken: &mut BTreeSet<String>, next: &mut usize) -> String
 /// Resolves `name` to a tool. Models add text around names, so either all of `name` or one of its words may
 /// match.
 ///
-/// An unknown name is reduced to the characters that servers accept, so that the model can be sent the list of
-/// available tools.
+/// An unknown name is reduced to the characters that servers accept, so that the next request, which tells the
+/// model the available tools, is valid.
 fn resolve_tool_name(name: &str, tools: &[ToolSpec]) -> String {
     let known = |name: &str| {
         let exact = tools.iter().find(|tool| tool.name == name);

@@ -10,8 +10,8 @@ use reqwest::Client;
 
 use crate::config::ConfigError;
 
-/// The time for which a lost request disables reuse on a TLS server, where new connections are expensive and losses are
-/// usually accidental.
+/// How long connection reuse stays disabled after a request to a TLS server was lost. The pause is temporary
+/// because TLS connections are expensive to open, and losses on them are usually accidental.
 const TLS_PAUSE: Duration = Duration::from_mins(10);
 
 /// Builds a client, given the maximum number of idle connections that it may keep.

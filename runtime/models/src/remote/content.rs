@@ -57,7 +57,6 @@ impl ContentBuffer {
         }
     }
 
-    /// Appends the text of a refusal.
     pub(crate) fn push_refusal(&mut self, text: &str) {
         if !text.is_empty() {
             self.text.push_str(text);
@@ -101,8 +100,8 @@ impl ContentBuffer {
 
     /// Returns the text of a response that ended normally.
     ///
-    /// Some servers label all output as reasoning, so the reasoning is returned if the text is blank. It gets an
-    /// unclosed `<think>` tag, so that only its ending is treated as the answer, and not a draft inside it.
+    /// Some servers label all output as reasoning, so the reasoning is returned if the text is blank. It is prefixed
+    /// with an unclosed `<think>` tag, so that a draft in the middle of it is not mistaken for the answer at its end.
     pub(crate) fn into_text(self) -> String {
         if self.text.trim().is_empty() && !self.thoughts.trim().is_empty() {
             format!("{REASONING_OPEN_TAG}{}", self.thoughts)

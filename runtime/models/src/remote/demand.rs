@@ -20,7 +20,6 @@ pub(crate) struct RequestRateMeter {
 }
 
 impl RequestRateMeter {
-    /// Records a sent request.
     pub(crate) fn record(&mut self, now: Duration) {
         self.count = self.decayed_count(now) + 1.0;
         self.at = now;

@@ -10,8 +10,8 @@ use super::schema::SchemaForm;
 use crate::config::ProviderKind;
 use crate::estimate;
 
-/// The name of the optional request part that consists of all cache markers. The constants below name other
-/// optional parts.
+/// This constant and the following ones name the optional parts of a request, which are dropped if a server
+/// rejects them. This one stands for all cache markers.
 pub(crate) const CACHE: &str = "cache";
 /// The response schema.
 pub(crate) const SCHEMA: &str = "schema";

@@ -121,8 +121,8 @@ impl AttemptFailure {
 
     /// Sets whether the request is billable, given how much of the response had arrived.
     ///
-    /// A rejection is not billed even if it arrives with status 200, as from gateways, or after the opening
-    /// events, as from the Responses API.
+    /// A rejection is not billed even if it arrives late: gateways send rejections with status 200, and the
+    /// Responses API sends them after the opening events.
     pub(crate) fn with_progress(self, progress: ResponseProgress) -> Self {
         let is_free = self.is_refusal
             && match progress {
@@ -254,7 +254,6 @@ impl ProviderErrorBody {
         }
     }
 
-    /// Wraps an unstructured message.
     pub(crate) fn from_text(text: &str) -> Self {
         Self {
             message: one_line(text),

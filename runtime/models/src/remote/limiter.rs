@@ -31,8 +31,7 @@ use super::time_left::TimeLeft;
 use crate::config::ProviderConfig;
 use crate::metrics::{OPEN_BREAKERS, PACE_SECONDS};
 
-/// The number of per-model limiters at which idle ones are evicted. Model names come from jobs, so their number is
-/// unbounded.
+/// Idle limiters are evicted once a provider has this many. Eviction is needed because jobs can name any number of models.
 const MODELS_MAX: usize = 256;
 
 /// The limiters of one provider.
@@ -44,8 +43,8 @@ pub(crate) struct Limiters {
     wait_max: Duration,
     account: ProviderAccount,
     by_model: Mutex<BTreeMap<String, Arc<Limiter>>>,
-    /// The start of the current run of provider-wide failures and its latest error, or `None` if the last request got a
-    /// response.
+    /// While requests keep failing with provider-wide errors, the time of the first failure and the latest
+    /// error. `None` if the last request got a response.
     failing_since: Mutex<Option<(Timestamp, String)>>,
 }
 
@@ -179,8 +178,8 @@ impl Limiters {
 }
 
 impl Limiter {
-    /// Waits until an attempt with an estimated `tokens` may be sent. Only waits for the rate limit or the breaker are
-    /// deducted from `left`.
+    /// Waits until an attempt of about `tokens` tokens may be sent. Time is deducted from `left` only while the
+    /// rate limit or the breaker blocks the attempt.
     ///
     /// Returns `None` if `left` runs out, or if the request has a fallback and would have to wait during an outage.
     pub(crate) async fn admit(

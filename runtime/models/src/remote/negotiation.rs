@@ -158,7 +158,7 @@ pub(crate) struct Negotiation {
     pending: Option<PendingRejection>,
 }
 
-/// A rejection that the current change is meant to fix.
+/// A rejection that the `DialectChange` being tried is meant to fix.
 struct PendingRejection {
     failure: AttemptFailure,
     /// The dialect that was rejected.

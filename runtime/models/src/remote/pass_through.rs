@@ -72,14 +72,14 @@ pub(super) fn surcharge(config: &ProviderConfig, request: &ModelRequest) -> u64 
         .fold(0, |sum, usd| sum.saturating_add(usd.0))
 }
 
-/// Whether anthill chose the model of a task's call, so that the client's settings were meant for another one.
+/// Whether a task's call goes to a different model than the client named, so that the client's settings may not suit it.
 fn is_model_replaced(request: &ModelRequest, raw: &RawRequest) -> bool {
     let named = raw.delivery.model.as_str();
     !raw.resolved.is_plain_call && named != request.model.name() && named != request.model.to_string()
 }
 
-/// Gives the client's settings precedence over the role's. Only a setting in `body` is dropped if the provider rejects
-/// it, so the effort and the temperature move there if the request is adapted to another model.
+/// Gives the client's settings precedence over the role's settings in `body`. If `is_adapted`, also moves the client's
+/// effort and temperature into `body`, because only settings there are dropped when the provider rejects them.
 fn apply_client_settings(body: &mut Value, client: &mut Object, kind: ProviderKind, is_adapted: bool) {
     for (name, pointer) in dialect::setting_fields(kind) {
         let path = pointer[1..].replace('/', ".");

@@ -48,8 +48,8 @@ struct ReceivedReport {
     by_model: BTreeMap<u64, ProviderReport>,
 }
 
-/// The values whose change triggers a report at once: the model, the log2 of its request rate, and whether it has an
-/// outage.
+/// The parts of a report that cause it to be sent at once if they change: the model, the log2 of the model's
+/// request rate, and whether the model has an outage.
 type ReportSummary = (u64, Option<u32>, bool);
 
 /// The combined reports of the other nodes on one model.
@@ -57,7 +57,7 @@ type ReportSummary = (u64, Option<u32>, bool);
 pub(crate) struct PeerModelStatus {
     /// Each node's demand, in requests per minute.
     pub(crate) demands: Vec<f64>,
-    /// The most recently learned rate of the account.
+    /// The account's rate limit, as most recently observed by any other node.
     pub(crate) pace: Option<ProviderRateLimit>,
     /// The time at which this node may probe, if any other node reports an outage.
     pub(crate) probe_at: Option<Duration>,

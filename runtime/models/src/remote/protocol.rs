@@ -217,8 +217,8 @@ impl AssembledResponse {
         self.text.is_empty() && self.calls.is_empty() && self.thought_bytes == 0
     }
 
-    /// Attaches `layout`, the ordered list of the response's parts with its reasoning blocks, as provider
-    /// state. The reasoning counts as output even if its text is hidden.
+    /// Stores `layout` as the response's provider state. `layout` lists the response's parts in order,
+    /// including its reasoning blocks. The reasoning counts as output even if its text is hidden.
     pub(crate) fn with_reasoning(self, layout: Vec<Value>) -> Self {
         Self {
             thought_bytes: self.thought_bytes.max(1),
@@ -259,7 +259,6 @@ pub(crate) fn args_object(args: &Value) -> Value {
     }
 }
 
-/// Returns an image as a data URL.
 pub(crate) fn data_url(image: &Image) -> String {
     let media_type = json!(image.media_type);
     format!(

@@ -95,7 +95,7 @@ fn insert_fields(fields: &Value, into: &mut Value) {
 pub(super) enum LayoutPart<'a> {
     /// A reasoning block, unchanged.
     Thought(&'a Value),
-    /// Non-blank text, and its phase or null.
+    /// Non-blank text, and the `phase` field of its message (null if it has none).
     Text(&'a str, &'a Value),
     Call(&'a ToolCall),
 }
@@ -110,8 +110,8 @@ pub(super) fn call_placeholder() -> Value {
     json!({ "type": "call" })
 }
 
-/// Returns the parts of a response in layout order, followed by any that the layout does not cover. Only reasoning of
-/// the types in `thoughts` is included, because the layout may come from another protocol.
+/// Returns the parts of a response in layout order, followed by any that the layout does not cover. A reasoning block
+/// is included only if its type is listed in `thoughts`, because the layout may come from another protocol.
 pub(super) fn ordered_parts<'a>(
     layout: Option<&'a Value>,
     thoughts: &[&str],

@@ -29,22 +29,23 @@ use super::rate_headers::ReportedLimit;
 const INITIAL_BURST_MAX: u32 = 8;
 /// Maximum time that further requests wait for the first response.
 const FIRST_RESPONSE_WAIT: Duration = Duration::from_secs(5);
-/// The fraction of a known limit that is used. The margin covers requests that travel faster than earlier ones.
+/// The fraction of a known limit that is used. The margin allows for requests that network jitter brings closer together.
 const UTILIZATION: f64 = 0.98;
 /// A limit that takes longer than this to reset is not a per-minute limit.
 const LONG_RESET: Duration = Duration::from_secs(90);
-/// Maximum time that known limits may block all requests, because only a response can show that they have changed.
+/// Maximum time that known limits may block all requests. One must get through eventually, because only a
+/// response can show that the limits have changed.
 const BLOCKED_MAX: Duration = Duration::from_mins(2);
 /// Maximum interval between requests at a rate learned from 429 responses.
 const INTERVAL_MAX: Duration = Duration::from_secs(5);
-/// The time that the learned rate takes to reach twice the rate at which the last 429 response occurred.
+/// The time after a 429 response at which the learned rate reaches twice the rate that caused that response.
 const REJECTION_DOUBLING: Duration = Duration::from_secs(100);
 /// The doubling time of the rate after an outage.
 const RECOVERY_DOUBLING: Duration = Duration::from_secs(5);
 /// The time for which this node follows a rate reported by other nodes.
 const PEER_RATE_DURATION: Duration = Duration::from_mins(1);
-/// The minimum time between the starts of two periods of following other nodes' rate, so that a wrong rate
-/// does not apply forever.
+/// After this node starts to follow a rate reported by other nodes, it cannot start again for this long. This
+/// keeps a wrong rate from applying forever.
 const PEER_RATE_COOLDOWN: Duration = Duration::from_hours(1);
 /// The index of tokens in `[requests, tokens]` arrays.
 const TOKENS: usize = 1;
@@ -74,7 +75,7 @@ pub(crate) struct SendTicket {
     at: Duration,
     /// The cost as `[requests, tokens]`: 1, and the estimated token count.
     cost: [f64; 2],
-    /// The totals sent at that time, including this request.
+    /// The total requests and tokens sent up to and including this request.
     sent: [f64; 2],
 }
 
@@ -353,7 +354,7 @@ impl ModelRateLimiter {
         }
     }
 
-    /// Allows one request of this size at time `at`, and later ones at the limits' rate.
+    /// Allows one request with the cost of `ticket` at time `at`. Later requests follow as the limits refill.
     fn release_one(&mut self, at: Duration, ticket: &SendTicket) {
         for (known, cost) in self.known.iter_mut().zip(ticket.cost) {
             let Some(known) = known else { continue };
@@ -373,7 +374,8 @@ impl LimitBucket {
         self.per_second * 60.0 > self.capacity / 2.0
     }
 
-    /// Returns the amount available to this node. However small its share, the bucket can fill up to `cost`.
+    /// Returns the amount available to this node. The bucket can always fill up to `cost`, however small the
+    /// node's share is.
     fn available(&self, now: Duration, cost: f64) -> f64 {
         let grown = self.per_second * self.share * now.saturating_sub(self.at).as_secs_f64();
         let most = (self.capacity * self.share).max(cost).min(self.capacity);

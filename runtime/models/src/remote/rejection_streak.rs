@@ -14,8 +14,8 @@ use std::sync::{Mutex, PoisonError};
 /// The streak length that indicates an account problem if no request has succeeded yet.
 const STREAK_MIN: usize = 3;
 
-/// The streak length after a success. It is higher because the account has worked, and a folder may hold several
-/// documents that the provider rejects.
+/// The streak length that indicates an account problem once a request has succeeded. It is higher because the
+/// account is known to work, and because a folder may hold several documents that the provider rejects.
 const STREAK_AFTER_SUCCESS_MIN: usize = 12;
 
 /// Tracks a provider's rejections since its last successful response.
@@ -31,7 +31,6 @@ struct RejectionStreak {
 }
 
 impl RejectionTracker {
-    /// Resets the streak.
     pub(crate) fn record_success(&self) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = RejectionStreak {
             has_succeeded: true,

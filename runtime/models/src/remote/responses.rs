@@ -20,7 +20,6 @@ use super::schema;
 use super::sse::{DONE, SseEvent};
 use super::usage::ReportedUsage;
 
-/// Returns the body of a request.
 pub(crate) fn body(wire: &BodyContext<'_>) -> Value {
     let request = wire.request;
     let mut body = json!({

@@ -391,7 +391,8 @@ impl<'a> RequestRetryLoop<'a> {
         }
     }
 
-    /// Records the error in the provider's health. Returns it, or a switch to the fallback model if that applies.
+    /// Records `error` for outage tracking. Returns `ModelError::FallBack` if a fallback model can take over,
+    /// otherwise `error`.
     fn give_up(&self, error: ModelError) -> ModelError {
         self.remote.limiters.record_outcome(Some(&error));
         match self

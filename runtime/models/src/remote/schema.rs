@@ -171,7 +171,7 @@ impl ClosedSchemaBuilder<'_> {
         (!out.is_empty()).then_some(Value::Object(out))
     }
 
-    /// Closes `allOf`, `anyOf` or `oneOf`, whose sibling keywords are `base`.
+    /// Converts an `allOf`, `anyOf` or `oneOf` to the closed form. `base` holds its sibling keywords.
     fn close_combination(
         &self,
         mut base: Map<String, Value>,

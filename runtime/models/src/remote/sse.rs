@@ -13,7 +13,6 @@ use serde::de::IgnoredAny;
 
 pub(crate) const EVENT_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The name of an error event.
 pub(crate) const ERROR_EVENT: &str = "error";
 
 /// The data of the end marker.
@@ -45,7 +44,6 @@ enum BodyFormat {
     /// Only whitespace has arrived so far.
     #[default]
     Unknown,
-    /// Server-sent events.
     Events,
     /// A sequence of JSON values.
     Values,

@@ -37,7 +37,7 @@ pub(crate) struct PreparedRequest {
     pub(crate) url: Url,
     /// The headers configured for the model.
     pub(crate) headers: HeaderMap,
-    /// The body, or the fields to add to the body of `client`.
+    /// The request body. If `client` is set, this holds only the fields to add to the client's body.
     pub(crate) body: Value,
     /// The request from a client of the model endpoint, if this forwards one.
     pub(crate) client: Option<UpstreamRequest>,
@@ -244,7 +244,6 @@ impl PreparedRequest {
         }
     }
 
-    /// Returns a new assembler for the response.
     pub(crate) fn assembler(&self) -> Box<dyn EventAssembler> {
         match self.kind {
             _ if !self.api.generates() => Box::<single::SingleObjectAssembler>::default(),

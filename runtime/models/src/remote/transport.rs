@@ -26,8 +26,8 @@ const ANTHROPIC_VERSION: &str = "2023-06-01";
 const RESPONSE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Maximum number of bytes read from an error response.
 const ERROR_BYTES_MAX: usize = 16 * 1024;
-/// A timeout's description, and the settings that its error suggests changing. `concurrency_max` is listed
-/// because self-hosted servers queue requests.
+/// The description of the first-byte timeout, and the settings that its error message suggests changing.
+/// `concurrency_max` is among them because self-hosted servers queue requests.
 const NO_FIRST_BYTE: [&str; 2] = ["no first byte", "`first_byte_timeout` and `concurrency_max`"];
 const SILENCE: [&str; 2] = ["silence", "`idle_timeout`"];
 /// The time to wait for the rest of the body after the end marker, so that the connection can be reused.
@@ -42,7 +42,6 @@ pub(crate) struct ProviderHttpRequest<'a> {
     pub(crate) url: &'a Url,
     /// Headers in addition to the provider's.
     pub(crate) headers: &'a HeaderMap,
-    /// The JSON body.
     pub(crate) body: &'a str,
 }
 
@@ -354,7 +353,6 @@ fn decode_failure(error: SseError) -> AttemptFailure {
     }
 }
 
-/// Fails if `bytes` exceeds the response size limit.
 fn check_length(bytes: usize) -> Result<(), AttemptFailure> {
     if bytes > RESPONSE_BYTES_MAX {
         let detail = format!("the response exceeds {RESPONSE_BYTES_MAX} bytes");

@@ -17,11 +17,11 @@ use crate::estimate;
 /// their own prompts, and reasoning may be counted beyond the output limit.
 const PLAUSIBLE_FACTOR_MAX: u64 = 16;
 
-/// Tokens that are plausible regardless of the bound.
+/// Extra tokens that a plausible count may have on top of the multiple allowed by `PLAUSIBLE_FACTOR_MAX`.
 const PLAUSIBLE_SLACK_TOKENS: u64 = 65_536;
 
-/// Tokens added to the bound if the provider may count input that the request's size does not show, such as
-/// fetched files or search results.
+/// Tokens added to the plausibility bound if the provider may bill input that is not reflected in the request's
+/// size, such as fetched files or search results.
 const HIDDEN_TOKENS: u64 = 10_000_000;
 
 /// The token counts reported so far for one response.
@@ -103,7 +103,7 @@ impl ReportedUsage {
         }
     }
 
-    /// Drops the counts that are not final in an interrupted response.
+    /// Drops the output and total counts, because they are not final if the response was interrupted.
     pub(crate) fn without_provisional_counts(self) -> Self {
         Self {
             tokens_out: None,

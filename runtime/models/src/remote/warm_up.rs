@@ -15,7 +15,8 @@ use tokio::sync::watch;
 /// Providers do not cache a prefix below about 1 000 tokens.
 const PREFIX_BYTES_MIN: usize = 4096;
 
-/// Maximum wait for the first request. By then its prompt has been processed, even if the model is still reasoning.
+/// Maximum time that requests wait for the first one with the same prefix. By then the provider has processed
+/// that prompt, even if the model is still reasoning.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The time for which providers keep an unused entry.

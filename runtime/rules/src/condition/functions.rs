@@ -97,7 +97,8 @@ pub(super) struct Pattern {
 }
 
 impl Pattern {
-    /// Returns the pattern's source if it has a character class that is ASCII in other CEL engines but Unicode here.
+    /// Returns the pattern's source if it uses a class such as `\d`, which matches Unicode here but only ASCII
+    /// in other CEL engines.
     pub(super) fn source_if_unicode_class(&self) -> Option<&str> {
         let source = self.regex.as_str();
         let has_class = source

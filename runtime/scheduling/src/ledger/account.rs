@@ -160,7 +160,6 @@ pub(super) fn headroom(sum: Amount) -> Amount {
     limits_as_amount(&BudgetLimits::default()).minus(sum)
 }
 
-/// Returns the minimum in each dimension.
 pub(super) fn min_amount(left: Amount, right: Amount) -> Amount {
     left.minus(left.minus(right))
 }

@@ -5,8 +5,8 @@ use crate::fold::FoldedChar;
 /// The combining dot of a folded Turkish capital I.
 const DOT_ABOVE: char = '\u{307}';
 
-/// Returns the spellings of a quotation whose first letter has the other case. Opening quotes and brackets are skipped.
-/// A quotation that starts with a number has none, because `5 mW` is not `5 MW`.
+/// Returns variants of a quotation with the case of its first letter flipped. Opening quotes and brackets are
+/// skipped. A quotation that starts with a number has no variants, because `5 mW` is not `5 MW`.
 pub(super) fn case_variants(signs: &[FoldedChar]) -> Vec<Vec<FoldedChar>> {
     let Some(at) = signs.iter().position(|sign| sign.character.is_alphanumeric()) else {
         return Vec::new();

@@ -21,7 +21,6 @@ pub(super) struct ArgumentSchema {
 }
 
 impl ArgumentSchema {
-    /// Generates the schema for `T`.
     pub(super) fn for_type<T: JsonSchema>() -> Self {
         let settings = SchemaSettings::draft2020_12().with(|settings| {
             settings.inline_subschemas = true;

@@ -194,9 +194,9 @@ fn decode(bytes: &[u8], start: u64, encoding: Encoding) -> Option<FileExcerpt> {
 /// Maximum size of one character in any supported encoding.
 pub(super) const CHARACTER_BYTES_MAX: usize = 4;
 
-/// Decodes a range in an encoding that is not self-synchronizing, dropping the fewest bytes at each end that leave
-/// valid text. Offsets from earlier calls are character boundaries, so a range that starts at one loses nothing at its
-/// start.
+/// Decodes a range in an encoding that is not self-synchronizing. Drops as few bytes from each end as are
+/// needed to get valid text. Nothing is dropped at the start if the offset came from an earlier call, because
+/// such offsets are character boundaries.
 fn decode_non_utf8(bytes: &[u8], start: u64, encoding: Encoding) -> Option<FileExcerpt> {
     let cuts =
         (0..CHARACTER_BYTES_MAX).flat_map(|head| (0..CHARACTER_BYTES_MAX).map(move |tail| (head, tail)));

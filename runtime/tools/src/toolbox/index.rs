@@ -29,7 +29,6 @@ pub(super) struct InputSearchIndex {
     documents_covered: usize,
 }
 
-/// The location of an indexed passage.
 struct IndexedPassage {
     document: usize,
     start: u64,

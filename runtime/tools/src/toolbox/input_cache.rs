@@ -30,7 +30,7 @@ pub(super) struct InputView {
 }
 
 impl InputCaches {
-    /// Returns the view for `sources`, creating its cache if needed, and frees the caches of finished jobs.
+    /// Returns the `InputView` for `sources`, creating its cache if needed, and frees the caches of finished jobs.
     pub(super) fn view_for(&self, sources: &SourcesRef) -> InputView {
         let mut views = lock(&self.0);
         views.retain(|kept| kept.owner.strong_count() > 0);

@@ -36,8 +36,8 @@ pub(crate) fn detect_delimiter(text: &str) -> u8 {
     best.filter(|best| fit(best).is_some()).unwrap_or(b',')
 }
 
-/// Returns the offset at which the table starts, after any title rows, and the offset at which its header
-/// ends if that has two rows (otherwise 0).
+/// Returns two offsets: the start of the table after any title rows, and the end of its header. The second is 0
+/// unless the header has two rows.
 pub(super) fn table_start(text: &str, start: usize, delimiter: u8) -> (usize, usize) {
     let (starts, rows) = sample_rows(text, start, delimiter);
     let header = header::find(&rows);

@@ -31,7 +31,7 @@ const INHERITED_ELEMENTS_MAX: usize = 64;
 /// Maximum number of items that are scanned to find the elements enclosing an offset.
 const LOOKAHEAD_MAX: usize = 1024;
 
-/// Maximum number of tags with an unclosed quote to mask. The page is parsed again for each.
+/// Maximum number of tags that are masked because of an unclosed quote. The page is parsed again for each one.
 const UNFINISHED_MAX: usize = 4;
 
 /// A page has little text if at most this many letters and digits are visible.
@@ -153,7 +153,7 @@ impl<'a> MarkupOutline<'a> {
         self.dialect
     }
 
-    /// Returns the placement of an item. Items that are not in the tree are visible by default.
+    /// Returns the properties that an item inherits from its ancestors. Items outside the tree are visible by default.
     pub(super) fn placement(&self, item: &MarkupItem) -> TextPlacement {
         let place = self.tree.placements.get(item.node as usize);
         let mut place = place.copied().unwrap_or_default();

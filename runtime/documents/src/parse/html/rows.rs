@@ -8,7 +8,7 @@ use super::outline::{MarkupItem, MarkupItemKind, MarkupOutline};
 use crate::parse::PassageWriter;
 use crate::parse::table::{self, RowBuilder, RowKind};
 
-/// In a table without a marked header, a larger cell is treated as a paragraph in a page layout.
+/// In a table without a marked header, a cell larger than this is treated as page layout rather than data.
 const CELL_BYTES_MAX: usize = 500;
 
 /// Merged cells are only tracked in this many leading columns.

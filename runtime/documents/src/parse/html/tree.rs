@@ -98,7 +98,6 @@ impl DomSink {
         Some(self.last_created.replace(NO_NODE)).filter(|node| *node != NO_NODE)
     }
 
-    /// Records that an element has an end tag.
     pub(super) fn set_closed(&self, node: DomNodeId) {
         self.nodes.borrow_mut()[node as usize].is_closed = true;
     }
@@ -275,7 +274,6 @@ fn compute_placement(
     }
 }
 
-/// Whether the attributes hide an element.
 pub(super) fn is_hidden(attributes: &[Attribute]) -> bool {
     attributes.iter().any(|attribute| match &*attribute.name.local {
         "hidden" => !attribute.value.eq_ignore_ascii_case("until-found"),

@@ -9,7 +9,7 @@ use std::ops::Range;
 use super::{MarkdownContext, closes_fence, parse_fence};
 use crate::parse::lines;
 
-/// Overwrites markup without indenting the line. Control characters never reach a passage.
+/// The byte that overwrites markup. Unlike a space, it adds no indentation, and rendering drops it as a control character.
 const FILLER: u8 = 1;
 
 /// Deepest indentation that is read as prose.

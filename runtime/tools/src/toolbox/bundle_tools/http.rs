@@ -53,7 +53,7 @@ type SecretHeaders = Vec<(String, String)>;
 pub(super) struct ToolHttpRequest<'a> {
     call: &'a HttpCall,
     url: Url,
-    /// Headers for the host of `url` only.
+    /// Headers that are sent only to the origin of `url`, and not to other redirect targets.
     headers: HeaderMap,
     redactor: Redactor,
 }

@@ -44,7 +44,7 @@ pub(super) struct Bash {
     #[serde(default, alias = "timeout")]
     #[schemars(with = "u32")]
     timeout_seconds: Option<u32>,
-    /// Models add this for coding assistants.
+    /// Accepted and ignored, because models are used to sending it to the `bash` tools of coding assistants.
     #[serde(default, rename = "description")]
     #[schemars(skip)]
     _description: Option<String>,
@@ -56,7 +56,8 @@ pub(super) struct WorkspaceShell {
     settings: Program,
     pub(super) project: Arc<WorkspaceProject>,
     programs: Arc<dyn WorkspacePrograms>,
-    /// The environment of the last command. A call takes it while running, so a cancelled call leaves no stale state.
+    /// The environment of the last command. A running call moves it out of this field, so a cancelled call
+    /// leaves no stale state.
     environment: Mutex<Option<CommandEnvironment>>,
     /// Whether commands may have run on this copy before.
     is_used: AtomicBool,

@@ -1,5 +1,5 @@
-//! The environment in which a working copy's programs run: a sandbox view if the machine supports it, otherwise the
-//! copy's directory.
+//! The environment in which a working copy's programs run: a `SandboxView` if the machine supports it,
+//! otherwise the copy's directory.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -204,8 +204,8 @@ impl CommandEnvironment {
         variables
     }
 
-    /// Replaces the project's path with `.` in output, because the other tools take relative paths. Does nothing if a
-    /// file contains that path, as a Dockerfile may contain `/app`.
+    /// Replaces the project's path with `.` in output, because the other tools take relative paths. Does
+    /// nothing if the text of any file contains that path, for example `/app` in a Dockerfile.
     pub(super) fn with_relative_paths(&self, output: String, tree: &FileTree) -> String {
         let path = self.view.path.to_string_lossy();
         let mut texts = tree

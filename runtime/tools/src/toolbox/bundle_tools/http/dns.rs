@@ -27,7 +27,6 @@ impl fmt::Display for PrivateAddressError {
 
 impl Error for PrivateAddressError {}
 
-/// The operating system's resolver.
 pub(super) struct SystemResolver;
 
 impl Resolve for SystemResolver {
@@ -39,8 +38,8 @@ impl Resolve for SystemResolver {
     }
 }
 
-/// Timeout for locally resolving a name that a proxy will resolve. Behind a proxy, lookups of external names often get
-/// no response.
+/// Timeout for the local DNS check of a host that is reached through a proxy. It is needed because, behind a
+/// proxy, lookups of external names often get no response.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A resolver that only returns addresses that the network rules allow.
@@ -83,8 +82,8 @@ impl Resolve for FilteringResolver {
 /// The placeholder host name for the proxy, used if a request's host is an IP address.
 const PROXY_PLACEHOLDER: &str = "proxy.invalid";
 
-/// Returns a proxy whose host name is replaced with the host name of each request. The client then looks up
-/// that name in `FilteringResolver`, which checks it and returns the proxy's real address.
+/// Returns a proxy setting that makes the client check each request's host. The proxy's host name is replaced with the
+/// request's, so the client looks that up in `FilteringResolver`, which checks it and returns the proxy's real address.
 pub(super) fn checked_proxy(proxy: Url, rules: NetworkRules) -> Proxy {
     Proxy::custom(move |url| {
         let mut renamed = proxy.clone();
