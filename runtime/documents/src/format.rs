@@ -8,7 +8,7 @@ use anthill_contracts::job::document::DocumentKind;
 use super::parse::settings::SettingsDialect;
 use super::parse::{html, json};
 
-/// Markup with more tags is read as plain text, because each tag needs about 100 bytes of memory during splitting.
+/// Markup with more tags than this is read as plain text, because each tag needs about 100 bytes of memory during splitting.
 const TAGS_MAX: usize = 4 * 1024 * 1024;
 
 /// The comment syntax of a family of languages.

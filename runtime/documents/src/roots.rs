@@ -76,8 +76,8 @@ impl InputRoots {
         Ok(roots)
     }
 
-    /// If there are several inputs, gives each a unique label. Uses the input's entry in `labels`, or by
-    /// default its file name.
+    /// If there are several inputs, gives each a unique label: its entry in `labels` if it has one, otherwise
+    /// its name on disk.
     pub(super) fn assign_labels(&mut self, labels: &[Option<&str>]) {
         if self.all.len() < 2 {
             return;

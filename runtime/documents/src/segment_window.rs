@@ -135,8 +135,8 @@ pub(super) enum AdjacentText {
     Present,
 }
 
-/// Returns the number of bytes to retain from earlier segments, so that some window contains each possible match with
-/// its context.
+/// Returns how many bytes to retain from earlier segments. This is enough for any match, with its context, to
+/// fit entirely into one window.
 pub(super) const fn overlap_bytes(wanted: &Quotation<'_>) -> usize {
     match_bytes_max(wanted) + 2 * CONTEXT_BYTES
 }

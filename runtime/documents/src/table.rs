@@ -232,8 +232,8 @@ fn read_grid(
     Ok((header, batches))
 }
 
-/// Returns the header and the indices of its rows. If the guessed header lacks the requested columns, other rows are
-/// tried.
+/// Returns the header and the indices of the rows that form it. If the guessed header lacks the requested
+/// columns, other rows are tried.
 fn find_header(
     first: &[Vec<TableCell>],
     request: &TableRequest,

@@ -78,18 +78,18 @@ impl Object {
         value.unwrap_or_default()
     }
 
-    /// Returns a field that is a string, or else the empty string.
+    /// Returns a string field, or an empty string if it is missing or has another type.
     pub fn text(&self, name: &str) -> String {
         self.read(name)
     }
 
-    /// Returns a field that is an object, or else an empty one.
+    /// Returns an object field, or an empty object if it is missing or has another type.
     #[must_use]
     pub fn object(&self, name: &str) -> Self {
         self.read(name)
     }
 
-    /// Returns a field that is a list of objects, or else an empty list.
+    /// Returns a field that is a list of objects, or an empty list if it is missing or has another type.
     pub fn list(&self, name: &str) -> Vec<Self> {
         self.read(name)
     }

@@ -35,8 +35,8 @@ const GUARDED_FIELDS: [&str; 25] = [
     "search_parameters",
 ];
 
-/// Features that no operator can allow, because they refer to objects that other tenants may have stored, or outlive
-/// the response.
+/// Features that no operator can allow. They either refer to objects that other tenants may have stored, or
+/// create something that outlives the response.
 pub const NEVER_ALLOWED: [&str; 4] = ["background", "container", "conversation", "thread"];
 
 /// The types of tools that the client runs, without the date that Anthropic appends.
@@ -109,7 +109,8 @@ pub fn survey(request: &mut RawRequest) {
     resolved.guarded = found.guarded;
 }
 
-/// Records the hosted tools in a request, item or namespace. An unknown type counts as hosted.
+/// Records the tools in a request, item or namespace that run at the provider. A tool of unknown type is
+/// assumed to run there.
 fn scan_tools(holder: &Object, found: &mut ResolvedRequestData, depth: usize) {
     for tool in holder.read::<Vec<Raw>>("tools") {
         let tool = Object::parse(tool.get());
@@ -197,8 +198,7 @@ pub(crate) fn is_guarded(name: &str) -> bool {
     GUARDED_FIELDS.contains(&name) || name == "reasoning.mode"
 }
 
-/// Whether the provider may bill input that is not reflected in the request's size, such as a fetched file or
-/// search results.
+/// Whether the provider may bill input that the request's size does not reflect, such as a fetched file or search results.
 pub fn has_hidden_input(request: &RawRequest) -> bool {
     !request.resolved.guarded.is_empty()
         || request.resolved.file_bytes + request.resolved.images > 0

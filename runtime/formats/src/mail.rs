@@ -175,8 +175,7 @@ fn embed(text: &mut TextBuilder, noun: &str, name: &str, outcome: Result<Extract
     }
 }
 
-/// Whether a later `multipart/alternative` part has content that an earlier one lacks: a table, attachments or
-/// much more text.
+/// Whether a later MIME alternative has content that an earlier one lacks: a table, attachments or much more text.
 fn is_richer(later: &ExtractedText, earlier: &ExtractedText) -> bool {
     let has_table = |it: &ExtractedText| it.text.starts_with("| ") || it.text.contains("\n\n| ");
     later.text.len() > earlier.text.len() * 3 / 2

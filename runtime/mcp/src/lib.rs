@@ -41,7 +41,7 @@ pub type ConnectServices =
 pub enum PathBase {
     /// The working directory of this process, if the path exists there.
     Local,
-    /// The directories and bundles that are listed in the daemon's configuration.
+    /// The directories and bundles that the daemon's operator has listed.
     Listed,
 }
 

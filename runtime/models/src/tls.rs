@@ -16,8 +16,8 @@ pub enum Roots {
     SystemAnd(Vec<CertificateDer<'static>>),
 }
 
-/// Returns settings for reqwest's `tls_backend_preconfigured`. They use the crypto provider that the application has
-/// installed, or else `ring`.
+/// Returns settings for reqwest's `tls_backend_preconfigured`. They use the crypto provider that the
+/// application has installed, or `ring` if it has installed none.
 pub fn client_tls(roots: Roots) -> Result<ClientConfig, rustls::Error> {
     let installed = CryptoProvider::get_default().cloned();
     let provider = installed.unwrap_or_else(|| Arc::new(ring::default_provider()));

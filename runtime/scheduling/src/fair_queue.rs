@@ -339,8 +339,8 @@ impl<W> FairQueue<W> {
         found
     }
 
-    /// Returns the position of the tenant's waiting requests whose value matches `is_meant`, or `None` if there are
-    /// none.
+    /// Returns the queue position of those waiting requests of a tenant for which `is_meant` returns true, or
+    /// `None` if there are none.
     pub fn position(
         &self,
         id: &TenantId,

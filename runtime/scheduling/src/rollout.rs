@@ -288,8 +288,8 @@ impl RolloutMachine {
     }
 }
 
-/// Returns the mean harm of `jobs` for one rollback trigger, from 0 to 1: the rate of failures, denials or
-/// rejections, or the excess cost.
+/// Returns the mean harm of `jobs`, from 0 to 1. Depending on `trigger`, harm is the rate of failures, denials
+/// or rejections, or the excess cost.
 fn mean_harm(
     trigger: RollbackTrigger,
     jobs: RolloutTally,

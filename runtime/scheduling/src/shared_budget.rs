@@ -401,8 +401,8 @@ impl BudgetChunk {
         fits.then_some(most).ok_or(ReserveError::Wait)
     }
 
-    /// Applies the journals' totals. They count in-flight calls at their worst case, so they are exact only if the
-    /// account is quiescent.
+    /// Applies the journals' totals to `account`. The totals count calls in flight at their worst case, so they
+    /// are exact only if no node has a call in flight.
     fn apply_journal_totals(&self, account: &mut SharedAccount, journals: [Amount; 3], now: Timestamp) {
         let is_calm = self.is_quiescent(account);
         let is_new = self.may_miss_spending(account);

@@ -348,8 +348,8 @@ fn encoded_forms(value: &str) -> Vec<Vec<u8>> {
     forms.into_iter().map(String::into_bytes).collect()
 }
 
-/// Returns a form together with its decoded variants. A secret may contain text that looks like an escape, such as
-/// `%41`, which the search will decode.
+/// Returns one encoding of a secret together with its decoded variants. They are needed because the search
+/// decodes anything that looks like an escape, such as `%41`, even inside a secret.
 fn with_decoded_variants(form: Vec<u8>) -> Vec<Vec<u8>> {
     let read = |form: &Vec<u8>| unescape::decode_escapes(form).map(|read| read.bytes);
     let mut forms: Vec<Vec<u8>> = std::iter::successors(Some(form), read)

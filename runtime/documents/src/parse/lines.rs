@@ -30,7 +30,7 @@ pub(super) enum LineStyle {
     Prose,
     /// Like prose, but for a whole document, whose titles form its outline.
     Document,
-    /// A line break is preserved, unless it follows a long line of words.
+    /// A line break is preserved, unless the line looks like hard-wrapped prose.
     Listing,
     /// Each line is a passage, and indented lines continue it.
     Records,

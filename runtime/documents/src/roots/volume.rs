@@ -9,8 +9,8 @@ use std::path::Path;
 
 /// Returns the path, relative to `base`, at which a volume stores the file or directory `below`.
 ///
-/// The result must equal `below` with one directory inserted whose name starts with two dots. Every file therefore has
-/// one name, and no other hidden file can be reached.
+/// The result may differ from `below` only by one extra directory, whose name must start with two dots. This
+/// ensures that every file has just one name, and that no other hidden file can be reached.
 pub(super) fn real_path(base: &Path, below: &str) -> Option<String> {
     let real = fs::canonicalize(base.join(below)).ok()?;
     let real = real.strip_prefix(base).ok()?.to_str()?;

@@ -59,8 +59,8 @@ pub struct IgnoreRules {
 }
 
 impl IgnoreRules {
-    /// Reads the rules that a directory inherits from its repository and the user's git configuration. If
-    /// those rules ignore the directory itself, it is treated as a separate project and inherits none.
+    /// Reads the rules that a directory inherits from its repository and the user's git configuration. If those
+    /// rules ignore the directory itself, the directory is treated as a separate project and inherits no rules.
     pub fn inherited_by(directory: &Path) -> Self {
         let Some(root) = repository_root(directory) else {
             return Self::default();

@@ -298,8 +298,7 @@ impl OverlayMask {
         self.dependency_dirs.iter().any(|root| path.starts_with(root))
     }
 
-    /// Fallback for a new working copy without a `SandboxView`: links the dependency directories and copies
-    /// small ignored files.
+    /// Fallback for a new working copy without a `SandboxView`: links dependency directories, copies small ignored files.
     pub fn populate_without_view(&self, project: &WorkspaceProject, copy: &Path) -> io::Result<()> {
         for installed in project.dependencies() {
             // The name already exists in the copy if git tracks it.

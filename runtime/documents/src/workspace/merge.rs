@@ -28,8 +28,7 @@ pub fn rebase(base: &FileTree, own: &FileTree, newest: &FileTree) -> RebaseOutco
     }
 }
 
-/// Merges one file, which may be missing on any side. The error gives the line of the conflict, or is empty if
-/// no line applies.
+/// Merges one file, which may be missing on any side. The error gives the line of the conflict, if there is such a line.
 pub(super) fn merge_file(
     base: Option<&Arc<TreeEntry>>,
     newest: Option<&Arc<TreeEntry>>,

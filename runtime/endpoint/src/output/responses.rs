@@ -226,8 +226,7 @@ pub(super) fn push_event(gatherer: &mut ResponseAssembler, event: &Object) -> St
     }
 }
 
-/// Returns the complete response. Some servers omit the items from their last event, and the streamed items are then
-/// used.
+/// Returns the complete response. If the server omitted the output items from its last event, the streamed items are used.
 pub(super) fn assemble(gatherer: ResponseAssembler) -> Object {
     if gatherer
         .head

@@ -71,8 +71,7 @@ pub(super) struct Interpreter<'a> {
     budget: &'a mut ByteBudget,
     fonts: Vec<Font>,
     font_indexes: HashMap<*const Dictionary, usize>,
-    /// Whether each form `XObject` may show text or images. A form that cannot, such as a vector logo, is
-    /// unpacked only once.
+    /// Whether each PDF form may show text or images. A form that cannot, such as a repeated logo, is unpacked only once.
     relevant_forms: HashMap<*const Stream, bool>,
     open_forms: Vec<*const Stream>,
     fragments: Fragments,

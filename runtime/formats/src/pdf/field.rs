@@ -13,7 +13,7 @@ const PUSH_BUTTON: i64 = 1 << 16;
 /// Maximum nesting depth of fields.
 const DEPTH_MAX: usize = 16;
 
-/// Whether a viewer must draw the fields from their values, so that stored appearances may be out of date.
+/// Whether the form sets `NeedAppearances`, which means that the stored appearances of its fields may be out of date.
 fn needs_appearances(document: &Document) -> bool {
     let form = document
         .catalog()

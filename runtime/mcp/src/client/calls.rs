@@ -23,7 +23,7 @@ use super::results::result_text;
 /// Maximum number of times that a server may request input in one call.
 const ROUNDS_MAX: usize = 10;
 
-/// Maximum length of a server's message in a question, so that the instructions for the answer are never truncated.
+/// A server's message is cut to this length in a question, so that the instructions for answering are never truncated.
 const MESSAGE_CHARS_MAX: usize = 800;
 
 /// A guard that cancels its request if the guard is dropped before the response arrives.

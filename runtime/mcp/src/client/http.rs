@@ -35,7 +35,7 @@ type Events = BoxStream<'static, Result<Sse, SseError>>;
 /// Maximum wait for a server to open its standalone event stream, after it has accepted a request without a response.
 const STREAM_WAIT: Duration = Duration::from_secs(2);
 
-/// A response after which a request is known to have had no effect.
+/// A rejection by the server that proves that the request had no effect.
 pub(super) enum McpRejection {
     /// The request should be retried, after the delay if there is one.
     Later(Option<Duration>),
@@ -168,8 +168,8 @@ fn innermost_error<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'st
     }
 }
 
-/// An HTTP client that adds OAuth tokens, and records whether its requests have a session id, which rmcp does not
-/// expose.
+/// An HTTP client that adds OAuth tokens. It also records whether its requests have a session id, because rmcp
+/// does not expose that.
 #[derive(Clone)]
 pub(super) struct SessionClient {
     pub(super) client: reqwest::Client,

@@ -34,8 +34,8 @@ pub(super) fn parse_message(text: &str, pending: &[RequestId]) -> Option<ServerJ
         .or_else(|| repair(serde_json::from_str(text).ok()?, pending))
 }
 
-/// Finds responses among other output, including batched and multi-line ones. A response without a request ID
-/// fails every `pending` request that has no response of its own.
+/// Finds responses, including batched and multi-line ones, in text that also has other output. If a response
+/// lacks a request ID, every `pending` request without a response of its own is failed.
 pub(super) fn salvage(mut text: &str, pending: &[RequestId]) -> Vec<ServerJsonRpcMessage> {
     let mut found = Vec::new();
     let mut problem = None;

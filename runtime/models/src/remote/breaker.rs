@@ -36,7 +36,7 @@ const PEER_REPORT_COOLDOWN: Duration = Duration::from_mins(10);
 pub(crate) struct CircuitBreaker {
     /// The outcomes of recent attempts, with `true` for a failure.
     recent: VecDeque<bool>,
-    /// Whether the provider is assumed to exist, so that failures may open the breaker.
+    /// Whether the provider has responded or is assumed to be reachable. Only then can a high failure rate open the breaker.
     is_trusted: bool,
     outage: Option<Outage>,
     /// The earliest time at which this node may probe, given the nodes ahead of it in the probe order.

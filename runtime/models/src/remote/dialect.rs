@@ -39,7 +39,8 @@ pub(crate) struct ServerDialect {
     pub(super) output_tokens_max: Option<u32>,
     pub(super) context_tokens: Option<u64>,
     pub(super) dropped: BTreeSet<&'static str>,
-    /// Rejected settings, by name and value: a model that rejects one effort or tool choice may accept the others.
+    /// The settings that the server rejected. Keyed by name and value, because a model may reject only some
+    /// values of a setting.
     pub(super) settings: BTreeSet<Digest>,
     pub(super) schemas: BTreeMap<Digest, SchemaForm>,
 }

@@ -35,8 +35,8 @@ pub(crate) struct AttemptFailure {
     pub(crate) is_refusal: bool,
     /// Whether the provider ended the response itself, so that the token counts are final.
     pub(crate) has_final_usage: bool,
-    /// The server's error message in lowercase, if a different request format may help. It is not redacted and must
-    /// never be shown.
+    /// The server's error message in lowercase. Set only if a different request format may help. It is not
+    /// redacted and must never be shown.
     pub(crate) complaint: Option<String>,
     /// The HTTP status and the provider's `error` object as JSON, for a client of the model endpoint.
     pub(crate) error: Option<Box<(Option<u16>, String)>>,

@@ -229,8 +229,8 @@ impl Limiter {
         Some(format!("unavailable since {since}: {reason}"))
     }
 
-    /// Records that a request has exhausted its retries, ending with `failure`. During an outage that this node has
-    /// confirmed, returns the time until the next probe.
+    /// Records that a request has exhausted its retries; `failure` is its last error. If this node has
+    /// confirmed an outage, returns the time until the next probe.
     pub(crate) fn record_retries_exhausted(
         &self,
         retries_max: u32,

@@ -374,8 +374,7 @@ impl LimitBucket {
         self.per_second * 60.0 > self.capacity / 2.0
     }
 
-    /// Returns the amount available to this node. The bucket can always fill up to `cost`, however small the
-    /// node's share is.
+    /// Returns the amount available to this node. The bucket can fill up to `cost` even if the node's share is smaller.
     fn available(&self, now: Duration, cost: f64) -> f64 {
         let grown = self.per_second * self.share * now.saturating_sub(self.at).as_secs_f64();
         let most = (self.capacity * self.share).max(cost).min(self.capacity);

@@ -233,8 +233,7 @@ fn complete_calls(response: &mut AssembledResponse, raw: &RawRequest) {
     }
 }
 
-/// Converts a response to the protocol-independent `ModelOutput`. `written` is the text that the client has
-/// already received.
+/// Converts a response to a `ModelOutput` for translation. `written` is the text that the client has already received.
 fn to_model_output(
     response: &AssembledResponse,
     request: &ModelRequest,

@@ -1,8 +1,8 @@
 //! The `OpenAI` Responses protocol, used statelessly: the provider stores nothing, and encrypted reasoning is sent back
 //! with each request.
 //!
-//! Deltas are used for live views. The response is built from the finished items, because only they contain the
-//! complete encrypted reasoning.
+//! Deltas are only used to show output as it arrives. The response is built from the finished items, because
+//! only they contain the complete encrypted reasoning.
 
 use anthill_contracts::ports::model::{Message, StopReason, ToolChoice};
 use anthill_contracts::ports::tool::ToolSpec;

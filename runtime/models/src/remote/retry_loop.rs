@@ -245,7 +245,7 @@ impl<'a> RequestRetryLoop<'a> {
         (tally, produced.map_or(limit, |produced| produced.min(limit)))
     }
 
-    /// Converts the provider's rejection of a client's request to a reply, so that the client can act on it.
+    /// Converts the provider's rejection into a reply for a client of the model endpoint, so that the client can act on it.
     fn client_rejection(&self, failure: &AttemptFailure, request: &PreparedRequest) -> Option<ModelReply> {
         let raw = self.request.raw.as_ref()?;
         let error =
@@ -391,8 +391,7 @@ impl<'a> RequestRetryLoop<'a> {
         }
     }
 
-    /// Records `error` for outage tracking. Returns `ModelError::FallBack` if a fallback model can take over,
-    /// otherwise `error`.
+    /// Records `error` for outage tracking and returns it, or `ModelError::FallBack` if a fallback model can take over.
     fn give_up(&self, error: ModelError) -> ModelError {
         self.remote.limiters.record_outcome(Some(&error));
         match self

@@ -59,7 +59,8 @@ impl WarmUps {
     }
 }
 
-/// Returns the hash of the prefix that a task's first request shares with others, if it is long enough to be cached.
+/// Returns the hash of the prompt prefix that a task's first request shares with other requests. Returns `None`
+/// if the prefix is too short to be cached.
 fn prefix_hash(request: &ModelRequest) -> Option<Digest> {
     let [first] = &request.messages[..] else {
         return None;

@@ -250,7 +250,7 @@ impl ReadRetries {
     }
 }
 
-/// Converts the outcome of an MCP or function call to the result of a read.
+/// Converts the `WriteOutcome` that MCP and function calls return into the result of a read-only tool.
 fn read_result(outcome: WriteOutcome) -> Result<String, ToolOutput> {
     Err(match outcome {
         WriteOutcome::Done(text) if text.len() > RESULT_BYTES_MAX => result_too_long(),

@@ -17,7 +17,7 @@ const MERGED_COLUMNS_MAX: usize = 64;
 /// Maximum number of bytes from merged cells that are repeated in one data row.
 const REPEATED_BYTES_MAX: usize = 200;
 
-/// The cells that span into the next rows, by column: their text and the number of rows remaining.
+/// The cells that span into the following rows, keyed by column. Each has its text and its number of remaining rows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct MergedCells(BTreeMap<usize, (Arc<str>, u16)>);
 

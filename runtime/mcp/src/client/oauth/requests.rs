@@ -71,8 +71,8 @@ fn normalize(response: &mut axum::http::Response<Vec<u8>>) {
     *response.body_mut() = body.to_string().into_bytes();
 }
 
-/// Checks a URL that a server supplied. If its host is an IP address other than the MCP server's, it must use
-/// HTTPS, and the address must be public or in `network.private`.
+/// Checks a URL that a server supplied. If its host is an IP address other than the MCP server's, the URL must
+/// use HTTPS, and the address must be public or in `network.private`.
 fn check_url(text: &str, server: &Url, rules: &NetworkRules) -> Result<Url, String> {
     let url = parse_endpoint(text, rules).map_err(|problem| format!("the authorization server {problem}"))?;
     match url
