@@ -30,11 +30,11 @@ pub struct QuoteAnswer {
     pub path: String,
     /// The exact text.
     pub quote: String,
-    /// First byte in the file, where known. No model can know it, and one that a schema asks for it makes it up.
+    /// Offset of the first byte, if known. Omitted from the schema, because a model cannot know it and would make it up.
     #[serde(default)]
     #[schemars(skip)]
     pub start: Option<u64>,
-    /// Byte after the last, where known; no model is asked for it either.
+    /// Offset just past the last byte, if known. Also omitted from the schema.
     #[serde(default)]
     #[schemars(skip)]
     pub end: Option<u64>,

@@ -18,13 +18,13 @@ pub use brief::check_brief;
 pub use findings::{FindingsRequirements, check_findings};
 pub use quality::ScoringTarget;
 
-/// Maximum number of violations reported per review. A worker with more than this starts over anyway.
+/// Maximum number of violations reported per review. Work with more violations has to be redone from scratch anyway.
 pub const VIOLATIONS_MAX: usize = 32;
 
 pub const CLAIM_BYTES_MAX: usize = 2_000;
 
-/// Scales a verdict's score by `share`, which is clamped to 0..=1. A verdict without claims gets `share` as its score,
-/// and a `share` of `None` removes the score.
+/// Multiplies a verdict's score by `share`, which is clamped to 0..=1. A verdict that has no score gets `share` as its
+/// score. If `share` is `None`, the score is removed.
 fn scale_score(verdict: CheckVerdict, share: Option<f64>) -> CheckVerdict {
     #[expect(
         clippy::cast_possible_truncation,

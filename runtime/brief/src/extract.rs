@@ -107,8 +107,8 @@ pub fn answer(request: &ModelRequest) -> SimulatedReply {
     }
 }
 
-/// Shortens a report by dropping its last claim, or its ranking evidence if at most one claim is left.
-/// Returns whether anything was dropped.
+/// Drops a report's last claim. If at most one claim is left, drops the ranking evidence first. Returns whether
+/// anything was dropped.
 fn shrink(report: &mut ReaderReport<FindingsAnswer>) -> bool {
     if report.body.claims.len() <= 1 && report.evidence.take().is_some() {
         return true;

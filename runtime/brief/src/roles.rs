@@ -379,8 +379,8 @@ fn invalid_body_verdict(work: &WorkView, error: &serde_json::Error) -> CheckVerd
     }
 }
 
-/// If the built-in model does the work, adds the ranking's version to `wishes`, the settings that must match
-/// for work to be reused.
+/// If the job uses the built-in model, adds `RANKING_VERSION` to `wishes`. These are the settings that must match for
+/// an earlier job's work to be reused.
 fn with_ranking_version(spec: &JobSpec, wishes: Value) -> Value {
     if spec.model == ModelName::default() {
         json!([wishes, RANKING_VERSION])
@@ -389,7 +389,7 @@ fn with_ranking_version(spec: &JobSpec, wishes: Value) -> Value {
     }
 }
 
-/// Drops the built-in model's claims whose quotations could not be located. A retry would only repeat them.
+/// Drops the built-in model's claims whose quotations could not be located, because a retry would only repeat them.
 fn drop_unlocated(mut report: ReaderReport<Findings>) -> ReaderReport<Findings> {
     if let Some(evidence) = &mut report.evidence {
         evidence.retain(&mut report.body.claims, |claim| {

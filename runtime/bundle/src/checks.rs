@@ -35,8 +35,8 @@ const NOT_FOUND_PREFIXES: [&str; 6] = [
 /// document. The score is the share of verified quotations.
 pub struct QuotesCheck;
 
-/// Scores an artifact by the share of its document's known answers (the job's `review.answers`) that it contains. It
-/// never rejects.
+/// Scores an artifact by how many of the known answers for its document it contains, as a share. The known answers come
+/// from the job's `review.answers`. This check never rejects.
 pub struct KnownAnswersCheck;
 
 /// A quotation and its JSON path in the artifact.

@@ -34,7 +34,7 @@ pub struct Contract {
     has_lessons: bool,
 }
 
-/// A schema that is compiled on first use, because most runs use few of their bundle's contracts.
+/// A schema that is compiled on first use, because most of a bundle's contracts are usually never needed.
 #[derive(Debug)]
 struct LazyValidator {
     schema: Arc<Value>,
@@ -113,8 +113,8 @@ impl Contract {
         })
     }
 
-    /// Removes the fields that are null although the schema forbids it. Servers that enforce a schema make the model
-    /// write every field, and it writes null for the ones it would omit.
+    /// Removes the fields that are null although the schema forbids null. This is needed because servers that enforce a
+    /// schema make the model write every field, so the model writes null for fields that it would have omitted.
     pub fn drop_nulls(&self, value: &mut Value) {
         let Ok(validator) = self.validator() else { return };
         let errors = validator.iter_errors(value);

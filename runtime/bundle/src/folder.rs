@@ -74,7 +74,7 @@ pub const KNOWLEDGE: &str = "knowledge";
 /// The contents of a folder's files, by relative path with `/` separators.
 pub type Files = BTreeMap<String, Vec<u8>>;
 
-/// The natives, tools and programs of the runtime that a bundle may refer to.
+/// The native roles, composers, checks, tools and programs that this runtime offers to a bundle.
 #[derive(Debug, Clone, Default)]
 pub struct RuntimeCatalog {
     pub natives: NativeNames,
@@ -363,7 +363,7 @@ impl<'a> BundleReader<'a> {
         }
     }
 
-    /// Applies the defaults for a bundle without a manifest, or reports an error if it has no role either.
+    /// Applies the defaults for a bundle without a manifest. Reports an error if the bundle has no roles either.
     fn apply_default_manifest(&mut self) {
         let reading = &mut self.parsed;
         if reading.bundle.roles.is_empty() && !reading.is_partial {

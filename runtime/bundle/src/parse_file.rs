@@ -70,8 +70,8 @@ impl FileParseError {
     }
 }
 
-/// Parses hand-written text. This instantiates three decoders for `T`, so if the format is known, call the function for
-/// that format.
+/// Parses hand-written text in any format. If the format is known, call its own function instead, because this one
+/// compiles all three decoders for `T`.
 pub fn parse<T: DeserializeOwned>(format: FileSyntax, text: &str) -> Result<T, FileParseError> {
     match format {
         FileSyntax::Toml => parse_toml(text),

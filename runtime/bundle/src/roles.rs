@@ -86,7 +86,7 @@ pub struct ReadyRole {
     /// Like `contract`, but with a field for lessons.
     contract_with_lessons: Option<Contract>,
     receives_signals: bool,
-    /// The tools that the wildcard does not grant.
+    /// The tools that a role must list by name, because `*` does not grant them.
     wildcard_exclusions: Vec<String>,
 }
 
@@ -114,7 +114,7 @@ impl ReadyRole {
         teaching.or(self.contract.as_ref())
     }
 
-    /// Returns the tools in `there` that the role may call.
+    /// Returns those of the available tools (`there`) that the role may call.
     pub fn tools<'a>(&'a self, there: &'a [ToolSpec]) -> impl Iterator<Item = &'a ToolSpec> {
         let names = &self.spec.tools;
         there.iter().filter(move |tool| {
@@ -124,8 +124,8 @@ impl ReadyRole {
         })
     }
 
-    /// Validates an output against the role's contract. Returns no violations if the contract describes the model's
-    /// response instead, as it does with a composer.
+    /// Validates an output against the role's contract. Returns no violations if that contract applies to the model's
+    /// response and not to the output, as in a role with a composer.
     pub fn violations(&self, body: &[u8]) -> Vec<Violation> {
         let is_answer = self.spec.compose.is_none() && self.spec.answer.is_none();
         let Some(contract) = self.contract.as_ref().filter(|_| is_answer) else {
@@ -213,7 +213,7 @@ impl Roles {
         })
     }
 
-    /// Returns the roles of a modified copy of the bundle, with the same files and node tools.
+    /// Compiles the roles of a modified copy of the bundle, keeping the files and the tools added by `with_node_tools`.
     pub fn with_bundle(&self, bundle: Bundle) -> Result<Self, NotReady> {
         self.rebuild(Arc::new(bundle), self.version)
     }
@@ -231,7 +231,7 @@ impl Roles {
         self.version
     }
 
-    /// Whether these roles use the first version of the prompts, whose requests must never change.
+    /// Whether these roles use version 1 of the built-in prompts. Model requests under that version must never change.
     pub fn is_v1(&self) -> bool {
         self.version == PromptVersion::V1
     }
@@ -269,9 +269,9 @@ impl Roles {
         }
     }
 
-    /// Adds this node's tools to the bundle's. Each read-only tool gets a wrapper role through which plan
-    /// nodes call it. These roles are not stored in the bundle, so that its digest does not depend on the
-    /// node.
+    /// Adds the tools that this anthill process provides (`there`) to the bundle's. Each read-only tool gets a wrapper
+    /// role through which plan nodes call it. The wrapper roles are not stored in the bundle, so that the bundle's
+    /// digest does not depend on the process that loads it.
     #[must_use]
     pub fn with_node_tools(mut self, there: &[ToolSpec]) -> Self {
         // A job keeps using its bundle's tool even if the node has since gained one with the same name.
@@ -474,7 +474,7 @@ impl Roles {
         scope.ok()?.parse().ok()
     }
 
-    /// Returns the role whose scope has the same first segment as `scope`, or else the planner.
+    /// Returns the role whose scope has the same first segment as `scope`. Falls back to the planner.
     pub fn role_for_scope(&self, scope: &ScopePath) -> &ReadyRole {
         let first = |path: &str| path.split('/').next().unwrap_or_default().to_owned();
         let wanted = first(scope.as_str());
@@ -546,8 +546,8 @@ impl ReadyRole {
     }
 }
 
-/// Builds the role through which plan nodes call one of the node's tools. Such a tool reads the job's documents and
-/// returns text.
+/// Builds the wrapper role through which plan nodes call a tool that the runtime provides. Such a tool reads the job's
+/// documents and returns text.
 fn node_tool_role(tool: &ToolSpec) -> RoleSpec {
     RoleSpec {
         description: tool.description.clone(),
@@ -559,7 +559,7 @@ fn node_tool_role(tool: &ToolSpec) -> RoleSpec {
     }
 }
 
-/// Returns the tools that the wildcard does not grant.
+/// Returns the tools that a role must list by name, because `*` does not grant them.
 pub(crate) fn wildcard_exclusions(bundle: &Bundle) -> impl Iterator<Item = &str> {
     let writes = bundle
         .tools

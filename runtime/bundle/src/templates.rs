@@ -16,8 +16,7 @@ use minijinja::{AutoEscape, Environment, Error, ErrorKind, Template, UndefinedBe
 pub(crate) struct BuiltInTemplates {
     /// The names and texts of the fragments that every template may include.
     pub(crate) parts: [(&'static str, &'static str); 6],
-    /// The message for a row of a table. It is separate from the fragments, because they are part of every role's
-    /// digest.
+    /// The user message for a row of a table. It is not in `parts`, because those are hashed into every role's digest.
     row: &'static str,
     /// The system prompt and the first message of a planner.
     pub(crate) planner: [&'static str; 2],

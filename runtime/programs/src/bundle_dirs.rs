@@ -78,8 +78,8 @@ impl BundleDirs {
     }
 }
 
-/// Whether `folder` is a bundle directory, including an incomplete one with a leading dot that a killed process left
-/// behind.
+/// Whether `folder` is a bundle directory. This includes incomplete ones left by a killed process, whose names start
+/// with a dot.
 fn is_bundle_dir(folder: &Path) -> bool {
     let name = folder.file_name().and_then(OsStr::to_str).unwrap_or_default();
     name.trim_start_matches('.').starts_with("b3-") && folder.is_dir()

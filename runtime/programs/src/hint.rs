@@ -46,8 +46,8 @@ const ATTRIBUTE_SYMPTOMS: &[&str] = &["chmod", "chown", "utime", "setting times"
 
 const PROC_SYMPTOMS: &[&str] = &["/proc/", "uv_resident_set_memory"];
 
-/// Error texts from Python's shared semaphores and Node's listing of network interfaces. No setting allows
-/// either.
+/// Error texts that appear when Python creates a shared semaphore or Node.js lists network interfaces. No sandbox
+/// setting allows either operation.
 const UNAVAILABLE_SYMPTOMS: &[&str] = &["_multiprocessing.SemLock(", "uv_interface_addresses"];
 
 const OFFLINE_SYMPTOMS: &[&str] = &[
@@ -81,8 +81,8 @@ const MISSING_MODULE_SYMPTOMS: &[&str] = &[
     "error while loading shared libraries",
 ];
 
-/// Further error texts with their hints: limits that the kernel enforces by failing a system call, and git
-/// failing without the user's home directory.
+/// Further error texts, each with its hint. They cover limits that the kernel enforces by failing a system call, and
+/// git errors caused by the hidden home directory.
 const OTHER_HINTS: [(&[&str], &str); 5] = [
     (
         &[

@@ -28,7 +28,7 @@ use crate::{PRIVATE_DIR, ProgramHost, is_noexec, java, secrets, start_failure};
 pub(crate) enum LaunchSite<'a> {
     /// No workspace.
     Bundle,
-    /// A copy of a workspace, accessed at the copy's real path.
+    /// A copy of a workspace, which the program sees at the copy's own path instead of the project's.
     Copy(&'a Path),
     View(&'a SandboxView),
 }

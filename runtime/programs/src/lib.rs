@@ -66,11 +66,11 @@ const SCRATCH_VARIABLES: [&str; 2] = ["TMPDIR", "HOME"];
 /// Git's system configuration. It may contain credentials, and git fails if it exists but is unreadable.
 const GIT_CONFIG: &str = "/etc/gitconfig";
 
-/// Disables the maintenance that git starts after a commit, which would print an error because it cannot detach in the
-/// sandbox.
+/// Disables git's background maintenance after a commit, because it cannot detach in the sandbox and would print an
+/// error.
 const GIT_SETTINGS: (&str, &str) = ("GIT_CONFIG_PARAMETERS", "'maintenance.auto=false'");
 
-/// The subdirectory of a view's state that contains its home and temporary directories.
+/// The subdirectory of `SandboxView::state` that holds the program's home and temporary directories.
 const PRIVATE_DIR: &str = "private";
 
 /// Maximum size of a secret file.
@@ -87,8 +87,8 @@ pub struct ProgramHost {
     reaper: Arc<Reaper>,
     watchdog: Arc<Watchdog>,
     scratches: Arc<ScratchPool>,
-    /// Workspace directories. They are outside the data directory, which is often inside the project: build tools that
-    /// search upwards would find the project's original files and fail to read them.
+    /// Workspace directories. They are kept outside the data directory, because that is often inside the project. Build
+    /// tools that search parent directories would then find the project's original files and fail to read them.
     checkouts: Arc<ScratchPool>,
     /// Created when the first program starts.
     sandbox: OnceLock<Sandbox>,
@@ -194,7 +194,7 @@ impl ProgramHost {
         Ok(self.sandbox.get_or_init(|| made))
     }
 
-    /// Returns the file that a program runs: a path is relative to its bundle's directory, and a name is searched in `PATH`.
+    /// Resolves a program's executable. A path is relative to the bundle's `folder`; a bare name is looked up in `PATH`.
     fn executable(&self, name: &str, folder: &Path) -> PathBuf {
         // Letting the child search `PATH` would require a fork, which is ten times slower for a large parent process.
         if name.contains('/') {
@@ -352,8 +352,8 @@ fn secrets<'a>(
         .map(|(name, value)| (name.as_str(), value.as_str()))
 }
 
-/// Reads a secret from a regular file, without trailing newlines. The bundle chooses the path, so it might be a pipe or
-/// a device that never ends.
+/// Reads a secret from a file, without trailing newlines. Accepts only a regular file, because the bundle chooses the
+/// path and could name a pipe or a device that never ends.
 fn read_secret_file(path: &Path) -> Option<String> {
     // Opening a pipe would block until it has a writer.
     fs::metadata(path).ok().filter(fs::Metadata::is_file)?;

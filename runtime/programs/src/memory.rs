@@ -17,13 +17,13 @@ use crate::watchdog::{ProcessStat, ids, kill_reasons, list_processes, resident_b
 
 const MIB: u64 = 1024 * 1024;
 
-/// The limit divided by this is the amount of memory that is kept free.
+/// One part in this many of the cgroup's memory limit is kept free.
 const RESERVE_DIVISOR: u64 = 8;
 
-/// If the children use less than the limit divided by this, they are not blamed for a memory shortage.
+/// No child is killed if all children together use less than one part in this many of the memory limit.
 const NEGLIGIBLE_DIVISOR: u64 = 16;
 
-/// The fastest expected memory growth. Checks are scheduled before growth at this rate could use up the free memory.
+/// The fastest expected memory growth. Each check is scheduled before growth at this rate could exhaust the free memory.
 const GROWTH_BYTES_PER_MS: u64 = 8 * MIB;
 
 const PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -86,7 +86,7 @@ impl Cgroup {
         limited.min_by_key(|cgroup| cgroup.limit_bytes)
     }
 
-    /// Returns the bytes available before the reserve is reached. The page cache counts as free.
+    /// Returns the free bytes, excluding the reserve (see `RESERVE_DIVISOR`). The page cache counts as free.
     fn free_bytes(&self) -> u64 {
         let statistics = fs::read_to_string(self.directory.join("memory.stat")).unwrap_or_default();
         let entries = statistics.lines().filter_map(|line| line.split_once(' '));

@@ -78,8 +78,8 @@ struct ProxyAccess {
 
 /// A running proxy.
 pub(crate) struct Proxy {
-    /// The future that serves all connections, shared with the task that polls it so that `drop` can destroy
-    /// it synchronously. An aborted task could still send after `abort` returns.
+    /// The future that serves all connections. It is shared with the task that polls it, so that `drop` can destroy it
+    /// synchronously. Aborting the task is not enough, because the task could still send data after `abort` returns.
     serving: Arc<Mutex<Option<BoxFuture<'static, ()>>>>,
     /// The model endpoint, if the program may reach it.
     pub(crate) endpoint: Option<Arc<ProgramModelEndpoint>>,
@@ -292,8 +292,7 @@ async fn relay(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin
     to.shutdown().await
 }
 
-/// Undoes the zero linger time after a complete exchange, so that closing does not send the server a TCP
-/// reset.
+/// Clears the zero `SO_LINGER` timeout after a complete exchange, so that closing does not send the server a TCP reset.
 fn close_gracefully(server: &TcpStream) {
     // If this fails, the server gets a reset, which is harmless after a complete exchange.
     let _ = set_socket_linger(server, None);

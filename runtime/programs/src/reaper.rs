@@ -115,8 +115,8 @@ impl Reaper {
         Ok(mark)
     }
 
-    /// Returns the shell's process ID. The shell runs outside the sandbox like this process, so no program may signal
-    /// it.
+    /// Returns the shell's process ID. Like this process, the shell is outside the sandbox, so programs must be unable
+    /// to send it a signal.
     pub(crate) fn shell_pid(&self) -> Option<Pid> {
         let kept = self.lock();
         kept.shell.as_ref().map(|shell| Pid::from_child(&shell.process))
@@ -185,7 +185,7 @@ impl Drop for ReaperShell {
     }
 }
 
-/// Returns a mark prefix that is unique on this machine for as long as `list` exists.
+/// Returns a prefix for `MARK` values that is unique on this machine for as long as the file `list` exists.
 fn mark_prefix(list: &File) -> io::Result<String> {
     let about = list.metadata()?;
     Ok(format!("{}-{}-{}.", std::process::id(), about.dev(), about.ino()))

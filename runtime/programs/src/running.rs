@@ -39,8 +39,8 @@ pub(crate) const OUTPUT_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Maximum size of the retained tail of the error output.
 pub(crate) const STDERR_TAIL_BYTES_MAX: usize = 2 * 1024;
 
-/// Maximum size of the lines buffered to redact multi-line secrets. Beyond this size the buffer is flushed.
-/// If a secret spans the flush, only its longer lines are redacted, each on its own.
+/// Maximum size of the output that is buffered to redact multi-line secrets. A larger buffer is flushed. If a flush
+/// splits a secret, the secret's lines are redacted one by one, and its short lines are missed.
 pub(crate) const BUFFERED_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The time that a program has to exit after closing its output.
@@ -49,7 +49,7 @@ const EXIT_GRACE: Duration = Duration::from_secs(2);
 /// The interval for checking whether a silent program has exited.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The time for which an exited program's descendants may hold its output open without writing.
+/// How long the descendants of an exited program may keep its output pipe open without writing, before they are killed.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) const OPEN_FILES_MAX: u64 = 1024;
@@ -280,8 +280,8 @@ impl SandboxedProcess {
         }
     }
 
-    /// Whether lines are buffered until the program exits, to redact secrets across lines. This is safe once
-    /// the program has all its input, because it is then not waiting for a reply to its output.
+    /// Whether output lines are buffered until the program exits, to redact multi-line secrets. Buffering starts only
+    /// once the program has all its input, because until then it may be waiting for a reply to its output.
     const fn buffers_lines(&self) -> bool {
         self.pending_input.is_last && self.redactor.match_bytes_max() > 0
     }
@@ -330,7 +330,7 @@ impl SandboxedProcess {
         }
     }
 
-    /// Returns the next remaining line after the output has closed, or the exit if none is left.
+    /// Called after the output pipe has closed. Returns the next buffered line, or the exit event if none is left.
     async fn drain_or_exit(&mut self) -> ProcessEvent {
         if self.buffers_lines() {
             self.buffered.append(&mut self.line);
@@ -380,8 +380,8 @@ impl SandboxedProcess {
         ProcessEvent::Ended(ProgramExit { hint, ..exit })
     }
 
-    /// Describes the violation if the program wrote a file above the size limit. The kernel normally kills it
-    /// with `SIGXFSZ`, but the limit is set just after the start, so a fast program can write the file first.
+    /// Describes the violation if the program wrote a file above the size limit. The kernel normally kills the program
+    /// with `SIGXFSZ`. But the limit is set just after the program starts, so a fast program can write the file first.
     fn file_size_violation(&self, status: Option<ExitStatus>) -> Option<String> {
         let is_told = status.and_then(|status| status.signal()) == Some(Signal::XFSZ.as_raw());
         let bytes_max = u64::from(self.disk_mib) * 1024 * 1024;

@@ -111,7 +111,7 @@ const SYSTEM_PATHS: [&str; 50] = [
     "/sys/devices/system/cpu/possible",
 ];
 
-/// Names that runtimes look up in all ancestors of a program's directory: version files and Node packages.
+/// Version files and Node.js package folders that language runtimes look for in every ancestor of a program's directory.
 const ANCESTOR_LOOKUP_NAMES: [&str; 5] = [
     ".node-version",
     ".python-version",
@@ -129,12 +129,12 @@ type FsAccess = BitFlags<AccessFs>;
 pub(crate) struct Sandbox {
     /// Open descriptors for the paths that every program may access, with their access rights.
     base_rules: Vec<(PathFd, FsAccess)>,
-    /// The canonical paths of the base rules, without excluding the hidden directory.
+    /// The canonical paths that every program may access. Unlike `base_rules`, they may contain the hidden directory.
     base_paths: Vec<PathBuf>,
     /// The base paths before resolving symlinks. `base_links` has the symlinks along those paths.
     base_names: Vec<PathBuf>,
     base_links: BTreeMap<PathBuf, PathBuf>,
-    /// The `PATH` directories outside `/usr`, each with the other paths that its programs need in a view.
+    /// The `PATH` directories outside `/usr`, each with the other paths that its executables need in a `SandboxView`.
     linked: Vec<(PathBuf, OnceLock<Vec<PathBuf>>)>,
     /// The Python environments on `PATH`.
     environments: Vec<PathBuf>,
@@ -143,8 +143,8 @@ pub(crate) struct Sandbox {
     /// The directory that is hidden from all programs.
     hidden: PathBuf,
     landlock: ABI,
-    /// The starters, indexed by whether the network is open and whether attribute changes are allowed. Each is created
-    /// on first use.
+    /// The threads that hold a seccomp filter, indexed by whether the network is open and whether attribute changes are
+    /// allowed. Each is created on first use.
     starters: [[OnceLock<Starter>; 2]; 2],
 }
 
@@ -167,7 +167,7 @@ struct Grants {
     read: Vec<PathBuf>,
     /// Directories whose entries may be listed, at any depth.
     listed: Vec<PathBuf>,
-    /// Whether the program may read its own statistics in `/proc`.
+    /// Whether the program may read its own statistics in `/proc/self`.
     reads_own_process: bool,
 }
 
@@ -183,8 +183,8 @@ pub(crate) struct Spawner {
 }
 
 impl Spawner {
-    /// Moves this thread into a new network namespace and applies the filter, or leaves both to a launcher if it lacks
-    /// the privilege.
+    /// Moves this thread into a new network namespace and applies the seccomp filter. If the thread lacks the
+    /// privilege, the returned spawner uses a `Launcher` to do both.
     fn with_network_namespace(may: &Permits, landlock: ABI, launcher: Option<Launcher>) -> io::Result<Self> {
         let error = match namespace::enter() {
             Ok(listener) => {
@@ -299,7 +299,7 @@ impl Sandbox {
         enforced_by(self.landlock, is_filtered)
     }
 
-    /// Returns the starter for programs with these permits, creating it if necessary.
+    /// Returns the `Starter` thread for programs with these permits, creating it if necessary.
     fn starter(&self, may: &Permits) -> io::Result<&Starter> {
         let known = &self.starters[usize::from(may.network.is_open())][usize::from(may.attributes)];
         if let Some(starter) = known.get() {
@@ -314,8 +314,8 @@ impl Sandbox {
         self.landlock >= SIGNAL_SCOPE_ABI
     }
 
-    /// Runs `start` on a thread that is confined to the program's permits, which every process that it spawns inherits.
-    /// `start` returns its result and a closure that the thread runs afterwards.
+    /// Runs `start` on a thread that is confined to the program's permits. Every process that the thread spawns
+    /// inherits the confinement. `start` returns its result and a closure that the thread runs afterwards.
     pub(crate) fn run_confined<T: Send + 'static, Then: FnOnce()>(
         &self,
         may: &Permits,
@@ -452,7 +452,7 @@ impl Sandbox {
             .collect()
     }
 
-    /// Returns a launcher if the program needs one to read its own statistics.
+    /// Returns a `Launcher` if the program needs one to read its own entries in `/proc/self`.
     fn narrowing_launcher(
         &self,
         may: &Permits,
@@ -541,9 +541,9 @@ fn outermost_paths(places: impl Iterator<Item = PathBuf>) -> Vec<PathBuf> {
 
 /// Returns paths that cover `place` except for the `hidden` directory.
 ///
-/// Landlock rules can only grant access, so the hidden directory's siblings are listed one by one, and
-/// siblings created later are inaccessible until the next start. A data directory inside a readable path is
-/// not rejected, because a container whose working directory is `/usr/src/app` could then run no job.
+/// Landlock rules can only grant access, so the hidden directory's siblings are listed one by one, and siblings created
+/// later are inaccessible until the next start. Simply rejecting a data directory inside a readable path would prevent
+/// all jobs in a container whose working directory is `/usr/src/app`.
 fn without_hidden(place: PathBuf, hidden: &Path) -> Vec<PathBuf> {
     if place.starts_with(hidden) {
         return Vec::new();

@@ -21,8 +21,8 @@ use rustix::process::{Pid, test_kill_process};
 use tempfile::TempDir;
 use tokio::runtime::Handle;
 
-/// Maximum number of entries examined when looking for an oversized file. A program has no time to create
-/// more before its limits are applied.
+/// Maximum number of directory entries examined when looking for an oversized file. Such a file can only be written
+/// just before the program's limits are applied, and there is no time to create more entries than this.
 const ENTRIES_MAX: usize = 64;
 
 /// Creates scratch directories.
@@ -36,7 +36,7 @@ pub(crate) struct ScratchPool {
 /// The outer directories, each of which contains at most one scratch directory.
 #[derive(Default)]
 struct OuterDirs {
-    /// The empty outer directories. They are removed when none is in use.
+    /// The empty outer directories, kept for reuse. They are removed once no outer directory is in use.
     free: Vec<TempDir>,
     used: usize,
 }
@@ -58,8 +58,8 @@ impl ScratchPool {
         }
     }
 
-    /// Creates a pool in a shared directory. Names are derived from `owner`, so that other owners' directories are
-    /// never cleared.
+    /// Creates a pool in a `root` that other pools may share. Directory names include a hash of the path `owner`, so
+    /// that this pool never removes the directories of a pool with a different `owner`.
     pub(crate) fn shared(root: PathBuf, owner: &Path) -> Self {
         let owner = Digest::of(owner.as_os_str().as_encoded_bytes());
         let number = u32::from_le_bytes(std::array::from_fn(|index| owner.as_bytes()[index]));

@@ -24,7 +24,7 @@ pub(crate) struct ScriptInfo {
 }
 
 impl ScriptInfo {
-    /// Inspects an executable file, or the file in `operand` if the executable is a shell. `find` searches `PATH`.
+    /// Inspects an executable file. If it is a shell, inspects the script text in `operand` instead. `find` searches `PATH`.
     pub(crate) fn inspect(executable: &Path, operand: Option<&[u8]>, find: impl Fn(&str) -> PathBuf) -> Self {
         if is_shell(executable) {
             let error = operand.filter(|text| first_line(text).ends_with(b"\r"));

@@ -19,7 +19,7 @@ use rustix::process::{Pid, Signal, getpid, kill_process, setpriority_process, te
 
 use crate::reaper::MARK;
 
-/// The timeout for an insider's reply.
+/// The timeout for a reply from an `Insider` thread.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The nice value of the highest scheduling priority.
@@ -33,7 +33,7 @@ pub(crate) struct ProcessTraces {
     pub(crate) insider: Option<Insider>,
 }
 
-/// A handle to a thread of this process in a program's Landlock domain. The thread exits when this is dropped.
+/// A handle to one of this process's threads that runs in a program's Landlock domain. Dropping it ends the thread.
 pub(crate) struct Insider {
     requests: SyncSender<InsiderRequest>,
 }
@@ -43,8 +43,8 @@ struct InsiderRequest {
     processes: Vec<Pid>,
     /// The signal to send to the program's processes, or `None` to only identify them.
     signal: Option<Signal>,
-    /// Receives the program's processes. Each request has its own channel, so that a late reply is never mistaken for
-    /// another request's.
+    /// Receives the IDs of those processes that belong to the program. Each request has its own channel, so that a late
+    /// reply is never mistaken for the reply to another request.
     reply: SyncSender<Vec<Pid>>,
 }
 

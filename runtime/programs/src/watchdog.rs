@@ -55,13 +55,13 @@ struct WatchedProgram {
     may: Permits,
     /// The directories that count towards the disk limit.
     written: Vec<PathBuf>,
-    /// The free space on the disks of `written` when one of its directories was first found unreadable.
+    /// The free space on the disks that hold `written`, at the time when an unreadable directory was first found there.
     free_bytes: OnceLock<u64>,
     excess: KillReason,
     traces: ProcessTraces,
     /// The program's processes at the last scan, so that one that loses its parent later is still recognized.
     seen: Mutex<BTreeSet<ProcessIdentity>>,
-    /// Stray processes that are known not to belong to this program.
+    /// Orphan processes (see `find_strays`) that need not be checked against this program again.
     foreign: Mutex<BTreeSet<ProcessIdentity>>,
 }
 
@@ -329,8 +329,8 @@ fn program_processes(
     })
 }
 
-/// Returns the processes that ended programs may have left behind: all other live ones in this process's session, which
-/// no program can leave.
+/// Returns the processes that ended programs may have left behind: every other live process in this process's session.
+/// The session is enough, because no program can leave it.
 fn leftover_candidates(processes: &[ProcessStat]) -> Vec<ProcessStat> {
     let own = std::process::id().cast_signed();
     let session = processes
@@ -342,7 +342,7 @@ fn leftover_candidates(processes: &[ProcessStat]) -> Vec<ProcessStat> {
     processes.iter().filter(is_suspect).copied().collect()
 }
 
-/// Returns the marks of `processes` by process ID.
+/// Returns the value of the `MARK` variable of each process that has one, by process ID.
 fn read_marks(processes: &[ProcessStat]) -> BTreeMap<i32, String> {
     let marked = processes
         .iter()
@@ -404,7 +404,7 @@ fn exceeded_limit(usage: ProgramUsage, may: &Permits, exactly: impl FnOnce() -> 
 }
 
 impl WatchedProgram {
-    /// Updates and returns the program's processes, including the `found` strays.
+    /// Updates and returns the program's processes. `found` adds the orphans that were identified as this program's.
     fn update_processes(&self, processes: &[ProcessStat], found: &[ProcessStat]) -> Vec<ProcessStat> {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         seen.extend(found.iter().map(ProcessStat::identity));
@@ -413,7 +413,7 @@ impl WatchedProgram {
         own
     }
 
-    /// Returns the `strays` that belong to this program. Each is checked only once.
+    /// Returns those of the orphan processes in `strays` that belong to this program. Each is checked only once.
     fn claim_strays(&self, strays: &[ProcessStat]) -> Vec<ProcessStat> {
         let mut foreign = self.foreign.lock().unwrap_or_else(PoisonError::into_inner);
         let mut asked = strays.to_vec();
@@ -439,8 +439,8 @@ impl WatchedProgram {
     }
 }
 
-/// Returns possible orphans: processes in this session that started at or after `since` and are not `known`,
-/// excluding the children of such processes. An orphan's parent may be any older process that adopts orphans.
+/// Returns possible orphans: processes in this session that started at or after `since`, are not `known`, and whose
+/// parent is not such a process. The parent need not be PID 1, because any older process may adopt orphans.
 fn find_strays(processes: &[ProcessStat], known: &BTreeSet<i32>, since: u64) -> Vec<ProcessStat> {
     let mut strays = leftover_candidates(processes);
     strays.retain(|process| process.start_ticks >= since && !known.contains(&process.id));
@@ -523,8 +523,8 @@ fn deleted_file_bytes(processes: &[ProcessStat]) -> u64 {
     each.values().sum()
 }
 
-/// Returns how much the free space on a program's disks has shrunk since the first call. This is an upper
-/// bound on the data in directories that the program has made unreadable, as tests of file permissions do.
+/// Returns how much the free space on a program's disks has shrunk since the first call. This is an upper bound on the
+/// data in directories that the program has made unreadable (tests of file permissions do that).
 fn disk_growth(program: &WatchedProgram) -> u64 {
     let disks = program.written.iter().flat_map(rustix::fs::statvfs);
     let free: BTreeMap<u64, u64> = disks
@@ -534,7 +534,7 @@ fn disk_growth(program: &WatchedProgram) -> u64 {
     program.free_bytes.get_or_init(|| free).saturating_sub(free)
 }
 
-/// Describes the exceeded disk limit, if any: the number of files in `folders`, or their size plus `bytes`.
+/// Describes the exceeded disk limit, if any. Checks the number of files in `folders`, and their size plus `bytes`.
 fn exceeded_disk_limit(
     folders: &[PathBuf],
     mut bytes: u64,

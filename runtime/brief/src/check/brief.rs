@@ -214,7 +214,7 @@ impl<'a> BriefChecker<'a> {
         }
     }
 
-    /// Counts each claim for the document that it cites first. Further citations do not count.
+    /// Returns the number of claims per document. A claim counts only for the document of its first citation.
     fn claims_per_document(&self) -> BTreeMap<&'a str, usize> {
         let mut counts = BTreeMap::new();
         for (_, claim) in claims(self.brief) {

@@ -1,4 +1,4 @@
-//! Checks of a reader's report (contract `findings`).
+//! Checks of the report that the `reader` role produces for a document (contract `findings`).
 
 use std::collections::BTreeSet;
 
@@ -14,17 +14,17 @@ use super::{ViolationCollector, scale_score};
 use crate::brief::{Findings, Quote};
 use crate::compose::missing_quote_message;
 
-/// The requirements for a reader's report.
+/// The requirements for a `Findings` report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FindingsRequirements<'a> {
     /// The document that was read; quotations from any other are rejected. `None` allows any document.
     pub path: Option<&'a str>,
     pub claims_max: u32,
-    /// The content that the report is scored against, in addition to its share of verified claims.
+    /// The content that the report should cover. If set, the score depends on this coverage as well as on verification.
     pub wanted: Option<&'a ScoringTarget>,
 }
 
-/// Checks a report against its sources. A report without claims is valid: its document does not answer the question.
+/// Checks a report against its sources. An empty report is valid, and means that the document does not answer the question.
 pub fn check_findings(
     findings: &Findings,
     rule: FindingsRequirements<'_>,

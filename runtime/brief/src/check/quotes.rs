@@ -57,7 +57,7 @@ pub(super) fn violation(
     }
 }
 
-/// Returns a violation if a citation's page, header or extracted text is wrong. A citation may omit any of them.
+/// Returns a violation if a citation states a wrong page, header or extracted text. Omitted ones are not checked.
 pub(super) fn provenance_violation(
     claimed: &ClaimedQuote<'_>,
     stated: &Provenance,

@@ -1,4 +1,4 @@
-//! Locates the quotations in a reader's response, and merges all readers' findings into one ranked list.
+//! Locates the quotations in a `reader` agent's response, and merges the findings of all readers into one ranked list.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,13 +21,13 @@ const QUOTES_MAX: usize = 256;
 /// Maximum size of a quotation's source range.
 pub(crate) const QUOTE_BYTES_MAX: u64 = QUOTE_RANGE_BYTES_MAX;
 
-/// Maximum number of findings given to a writer.
+/// Maximum number of findings given to the `writer` role.
 const SELECTED_MAX: usize = 4096;
 
 /// Locates every quotation of a response in its document. A quotation that is not found has no range.
 ///
-/// `default_path` is the document for quotations that name none. `passages` is the text that was read, from which each
-/// finding gets its heading; without it findings have none.
+/// `default_path` is the document for quotations that name none. `passages` is the text that was read, and supplies the
+/// findings' headings. If it is empty, the findings have no headings.
 pub fn locate_findings(
     answer: FindingsAnswer,
     default_path: Option<&str>,
@@ -78,8 +78,8 @@ fn path_or_default<'a>(quote: &'a QuoteAnswer, default_path: Option<&'a str>) ->
     }
 }
 
-/// Resolves the path that a response gives for a document. If the reader was given one document, a path that matches no
-/// input means that document, because small models copy nearby text as the path.
+/// Resolves the path that a response gives for a document. If the task has a single document (`default_path`), a path
+/// that matches no input is taken to mean that document, because small models often copy nearby text as the path.
 fn resolve_path(
     path: &str,
     default_path: Option<&str>,
@@ -172,8 +172,8 @@ fn locate_whole_passage(
     })
 }
 
-/// Tries the range that the response gives for a quotation, which in a long document is much cheaper than a search.
-/// Only whitespace may differ; anything else is left to the search.
+/// Looks for a quotation at the byte range that the response gives, which is much cheaper than searching a long
+/// document. Returns `None` if the text at that range differs in anything but whitespace.
 fn locate_at_hint(quote: &QuoteAnswer, path: &str, sources: &dyn InputSources) -> Option<Quote> {
     let start = quote.start?;
     let end = quote.end?;
@@ -230,7 +230,7 @@ pub fn select_findings(question: &str, findings: Vec<Findings>, output: &BriefLi
     selected
 }
 
-/// Merges findings with the same text, and returns each with its best rank within a document.
+/// Merges findings with the same text. Returns each with the lowest index that it has in any report.
 fn merge_duplicates(findings: Vec<Findings>) -> Vec<(usize, Finding)> {
     let mut merged: Vec<(usize, Finding)> = Vec::new();
     let mut known: BTreeMap<String, usize> = BTreeMap::new();
@@ -265,7 +265,7 @@ pub fn named_paths(answer: &FindingsAnswer) -> BTreeSet<String> {
         .collect()
 }
 
-/// Removes the quotations from the given documents, and the claims that have no others.
+/// Removes the quotations that come from the documents in `paths`, and any claim that is left without a quotation.
 pub fn without_quotes_from(mut answer: FindingsAnswer, paths: &BTreeSet<String>) -> FindingsAnswer {
     answer.claims.retain_mut(|claim| {
         let had_quotes = !claim.quotes.is_empty();
@@ -277,7 +277,7 @@ pub fn without_quotes_from(mut answer: FindingsAnswer, paths: &BTreeSet<String>)
     answer
 }
 
-/// Removes the quotations from quarantined documents, and the claims that have no others.
+/// Removes the quotations that come from quarantined documents, and any claim that is left without a quotation.
 pub fn drop_quarantined(findings: &mut Findings, coverage: &Coverage) {
     let is_aside = |quote: &Quote| coverage.set_aside.contains(&quote.path);
     findings.claims.retain_mut(|claim| {
@@ -287,7 +287,7 @@ pub fn drop_quarantined(findings: &mut Findings, coverage: &Coverage) {
     });
 }
 
-/// Returns the paths of the documents in which the reports have located quotations.
+/// Returns the paths of the documents that the reports quote, counting only quotations that were found in their document.
 pub fn quoted_paths<'a>(reports: impl IntoIterator<Item = &'a Findings>) -> BTreeSet<String> {
     let claims = reports.into_iter().flat_map(|report| &report.claims);
     let quotes = claims.flat_map(|claim| &claim.quotes);

@@ -14,7 +14,7 @@ use crate::limits::BriefLimits;
 
 pub(crate) const TITLE_CHARS_MAX: usize = 200;
 
-/// The title of the section for documents that exceed the limit on sections.
+/// The title of the section that collects the remaining documents once the limit on sections is reached.
 const OVERFLOW_TITLE: &str = "Other documents";
 
 /// Numbers quotations in order of first use, with one number per source range.

@@ -8,29 +8,30 @@ use super::evidence::{RankingEvidence, ReaderReport, TermCount, from_milli, term
 use super::similarity::SimilarityIndex;
 use crate::brief::Findings;
 
-/// Number of distinct top-ranked claims, for each part of a question, that count as leading and so need only
-/// `LEAD_SHARE`.
+/// For each `QuestionPart`, this many distinct claims at the top of the ranking count as leading claims. They need only
+/// `LEAD_SHARE` of the best score to be kept.
 const LEAD_CLAIMS: usize = 3;
 /// Minimum score of a leading claim, as a share of the best score.
 const LEAD_SHARE: f64 = 0.45;
 /// Minimum score of any further claim, as a share of the best score.
 const FURTHER_SHARE: f64 = 0.9;
-/// Minimum score, as a share of the best score, of a document's best claim if it fully covers its part of the
-/// question. It is lower than `FURTHER_SHARE`, because each document, such as each of many legal contracts,
-/// may have its own answer.
+/// Minimum score, as a share of the best score, for a document's best claim if that claim fully covers its
+/// `QuestionPart`. This is lower than `FURTHER_SHARE`, because each document may have its own answer, as in a set of
+/// legal contracts.
 const COMPLETE_SHARE: f64 = 0.75;
 const COMPLETE_COVERAGE_MIN: f64 = 0.95;
 /// Minimum share of the question's weighted terms that any claim must match.
 const COVERAGE_MIN: f64 = 0.3;
-/// Coverage that the best claim needs in a corpus of at least [`LARGE_CORPUS`] passages, where partial matches occur by chance.
+/// Minimum coverage of the best claim if there are at least [`LARGE_CORPUS`] passages, since partial matches are then
+/// common.
 const LARGE_COVERAGE_MIN: f64 = 0.5;
 const LARGE_CORPUS: usize = 500;
-/// Score of a claim that a reading strategy chose, as a share of its document's best score.
+/// Score of a claim that was picked by a `ReadingStrategy`, as a share of the best score in its document.
 const INDIRECT_SHARE: f64 = 0.5;
-/// Score factor applied once per better claim from the same document, if the question has several parts. Such a
-/// question is broad and calls for several sources.
+/// If the question has several parts, a claim's score is multiplied by this once for each better claim from the same
+/// document. This favours several sources, because such a question is broad.
 const SAME_DOCUMENT_FACTOR: f64 = 0.85;
-/// Maximum number of claims that are compared in search of distinct leading ones.
+/// Maximum number of top-ranked claims that are checked for duplicates to find the `LEAD_CLAIMS` distinct ones.
 const COMPARED_MAX: usize = 64;
 
 struct ScoredClaim<'a> {

@@ -44,7 +44,7 @@ pub(super) struct ClaimMatch {
     pub(super) found: Vec<u32>,
     /// A score multiplier, in thousandths, for how much the claim looks like an answer.
     pub(super) form: u32,
-    /// Whether a reading strategy chose the claim, in which case the match is copied from the document's best claim.
+    /// Whether a `ReadingStrategy` picked the claim. If so, this match is a copy of that of the document's best claim.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_indirect: bool,
 }
@@ -64,7 +64,7 @@ fn if_valid<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Ranking
 }
 
 impl ClaimMatch {
-    /// Returns the share of the part's weight that the claim covers, from 0 to 1.
+    /// Returns the weighted share of the `QuestionPart`'s terms that the claim matches, from 0 to 1.
     pub(super) fn coverage(&self, weights: &[f64]) -> f64 {
         let covered = self
             .found

@@ -1,4 +1,4 @@
-//! A candidate claim: one piece, with the neighboring pieces that complete it.
+//! A candidate claim: one `TextPiece`, with the neighboring pieces that complete it.
 //!
 //! The sentence that matches a question often only introduces the answer, which is in the code, list or sentence after it.
 
@@ -13,16 +13,16 @@ use super::words::{has_literal, is_literal};
 use crate::answer::{ClaimAnswer, QuoteAnswer};
 use crate::check::CLAIM_BYTES_MAX;
 
-/// Maximum length of the code or list that follows a sentence, in bytes. Its first piece is always included.
+/// Maximum bytes of the code or list that an excerpt includes after a sentence. The first `TextPiece` is always included.
 const SEQUEL_BYTES_MAX: usize = 300;
-/// Maximum number of following pieces that an excerpt includes.
+/// Maximum number of `TextPiece`s that an excerpt includes after its main one.
 const SEQUEL_PIECES_MAX: usize = 6;
-/// Maximum length of a sentence between a match and its code, in bytes.
+/// Maximum bytes of a sentence that an excerpt includes because it lies between the main piece and a block of code.
 const BRIDGE_BYTES_MAX: usize = 200;
-/// Maximum distance, in pieces, between a sentence and a field such as `Default: 30` that belongs to it.
+/// Maximum distance, in `TextPiece`s, between a sentence and a field such as `Default: 30` that belongs to it.
 const FIELD_DISTANCE_MAX: usize = 4;
 
-/// A piece with the neighboring pieces that complete it. All numbers are indexes into [`MatchedText::pieces`].
+/// A `TextPiece` with the neighboring pieces that complete it. All numbers are indexes into [`MatchedText::pieces`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Excerpt {
     pub(super) main: usize,
@@ -30,7 +30,7 @@ pub(super) struct Excerpt {
     pub(super) antecedent: Option<usize>,
     /// The pieces directly after the main one.
     pub(super) sequel: Range<usize>,
-    /// Whether the main piece introduces the sequel, rather than being continued by it.
+    /// Whether the main piece introduces `sequel`, as a question or a colon does. Otherwise `sequel` merely continues it.
     pub(super) introduces: bool,
     /// The option or identifier that the paragraph describes.
     pub(super) label: Option<usize>,
@@ -39,7 +39,6 @@ pub(super) struct Excerpt {
 }
 
 impl Excerpt {
-    /// Returns an excerpt of a single piece.
     pub(super) const fn single(main: usize) -> Self {
         Self {
             main,
@@ -88,7 +87,7 @@ impl Excerpt {
         sequel.fold(TermHits::default(), |hits, piece| hits | piece.hits)
     }
 
-    /// Returns the text of the claim. A piece that does not name its subject is prefixed with its label or heading.
+    /// Returns the claim's text. If the main piece does not name its subject, its label or heading is added as a prefix.
     pub(super) fn claim_text(&self, text: &MatchedText<'_>) -> String {
         let main = &text.pieces[self.main];
         let section = &text.sections[main.section];
@@ -193,8 +192,8 @@ fn find_label(main: usize, pieces: &[TextPiece<'_>]) -> Option<usize> {
     (pieces[index].kind == PieceKind::Label && pieces[index].section == pieces[main].section).then_some(index)
 }
 
-/// Returns the nearest field that contains a term of the question that the main piece lacks. The search stops
-/// at a label, which starts another entry.
+/// Returns the nearest field (a line such as `Default: 30`) that matches a question term which the main piece lacks.
+/// The search stops at a `PieceKind::Label`, because a label starts the description of another option.
 fn find_field(main: usize, pieces: &[TextPiece<'_>]) -> Option<usize> {
     let own = &pieces[main];
     let is_same_entry =

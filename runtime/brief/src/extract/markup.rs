@@ -19,7 +19,7 @@ pub(super) fn text_start(text: &str) -> Option<usize> {
     .then(|| text.len() - argument.len())
 }
 
-/// Whether a paragraph of reStructuredText announces a block of code.
+/// Whether a paragraph of reStructuredText introduces a code block, with a directive or a trailing `::`.
 pub(super) fn announces_code(text: &str) -> bool {
     match text.strip_prefix(".. ") {
         Some(directive) => directive.starts_with("code") || directive.starts_with("sourcecode"),

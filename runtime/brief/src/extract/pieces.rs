@@ -10,13 +10,13 @@ use super::question::{ParsedQuestion, TermHits};
 use super::sentences::{CHARS_MAX, standalone_score};
 use super::words::{Language, document_terms, is_literal};
 
-/// Maximum number of pieces of one request.
+/// Maximum number of `TextPiece`s that one request's passages are split into.
 const PIECES_MAX: usize = 20_000;
-/// Maximum length of a piece of code, in characters.
+/// Maximum length of a `TextPiece` of code, in characters.
 const CODE_CHARS_MAX: usize = 200;
 /// Maximum length of a row that is quoted whole, in bytes.
 const ROW_BYTES_MAX: usize = 1200;
-/// Maximum number of words of a label or a field.
+/// Maximum number of words in a `PieceKind::Label` or `PieceKind::Field`.
 const SHORT_WORDS_MAX: usize = 6;
 /// Passages that are further apart than this many bytes are not neighbors.
 const GAP_BYTES_MAX: u64 = 2048;
@@ -61,7 +61,7 @@ pub(super) struct TextSection {
     pub(super) is_changelog: bool,
 }
 
-/// The pieces of some passages, matched against a question.
+/// Passages that have been split into `TextPiece`s and matched against a question.
 #[derive(Default)]
 pub(super) struct MatchedText<'a> {
     pub(super) pieces: Vec<TextPiece<'a>>,
@@ -178,7 +178,7 @@ fn are_neighbors(before: &Passage, passage: &Passage) -> bool {
         && passage.start.saturating_sub(before.end) <= GAP_BYTES_MAX
 }
 
-/// A piece before it is matched: its range, kind and text.
+/// The range, kind and text of a `TextPiece` that has not been matched against the question yet.
 type PieceSpan = (Range<usize>, PieceKind, String);
 
 fn passage_spans(passage: &Passage, language: &Language) -> Vec<PieceSpan> {

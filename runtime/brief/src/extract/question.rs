@@ -12,7 +12,7 @@ use super::words::{Language, query_terms};
 
 /// Maximum number of terms, one for each bit of [`TermHits`].
 const TERMS_MAX: usize = 64;
-/// Maximum number of parts.
+/// Maximum number of `QuestionPart`s in a question.
 const PARTS_MAX: usize = 8;
 /// Importance of a word such as "use" or "example", relative to a word that names the subject.
 const WEAK_IMPORTANCE: f64 = 0.4;
@@ -148,7 +148,7 @@ impl TermHits {
         self.exact | self.synonym == 0
     }
 
-    /// Whether these hits include an exact term that `others` lacks.
+    /// Whether `self` has an exact match on a question term for which `others` has none.
     pub(super) const fn adds_to(self, others: Self) -> bool {
         self.exact & !others.exact != 0
     }

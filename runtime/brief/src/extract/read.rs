@@ -22,10 +22,10 @@ use crate::answer::FindingsAnswer;
 const COMPARED_MAX: usize = 400;
 /// Number of candidate excerpts that are compared for each requested claim.
 const CANDIDATES_PER_CLAIM: usize = 8;
-/// Minimum coverage of a candidate, computed with its own document's term weights. It is low, because the
-/// final ranking uses the weights of the whole corpus, which may give a higher coverage.
+/// Minimum weighted share of the question's terms that an excerpt must match, using its own document's term weights. It
+/// is low, because the final ranking uses the weights of the whole corpus, which may give a higher share.
 const COVERAGE_MIN: f64 = 0.2;
-/// Share of centrality in the score of the `blend` strategy.
+/// Weight of a sentence's centrality in its score under `RankCriterion::Blend`.
 const CENTRALITY_SHARE: f64 = 0.1;
 /// Minimum share of a heading's terms that must occur in the question for the `sections` strategy to search its
 /// section.
@@ -198,8 +198,8 @@ fn interleave_parts(candidates: Vec<ScoredExcerpt>) -> Vec<ScoredExcerpt> {
 
 /// Lets the strategy pick a sentence near the best match, and moves that sentence to the front.
 ///
-/// The sentence may share no word with the question, so it inherits the best match's evidence. It displaces
-/// only the last match, so that trying a strategy on the wrong kind of document does not lose the answer.
+/// The sentence inherits the best match's ranking evidence, because it may share no word with the question. Only the last
+/// match is dropped to make room for it, so that trying a strategy on the wrong kind of document does not lose the answer.
 fn apply_strategy(
     chosen: &mut Vec<ScoredExcerpt>,
     text: &MatchedText<'_>,
@@ -273,8 +273,8 @@ fn standalone_scores(text: &MatchedText<'_>) -> Vec<(usize, f64)> {
     sentences.collect()
 }
 
-/// Keeps the first `COMPARED_MAX` sentences, multiplies their standalone scores by their rating under `rank`,
-/// and sorts them best first.
+/// Keeps the first `COMPARED_MAX` sentences, multiplies each one's score by its rating under the criterion `rank`, and
+/// sorts them best first.
 fn sort_by_criterion(
     text: &MatchedText<'_>,
     mut sentences: Vec<(usize, f64)>,

@@ -11,7 +11,7 @@ use super::question::{ExpectedAnswer, ParsedQuestion, QuestionPart, TermHits};
 use super::sentences::is_question;
 use super::words::{Language, document_terms, has_literal, is_literal};
 
-/// The weight of a matched term by where it occurs, relative to a match in the excerpt's main piece.
+/// The `IN_*` constants weight a matched term by where it occurs. A match in the excerpt's main piece has weight 1.
 const IN_LABEL: f64 = 0.9;
 const IN_HEADING: f64 = 0.85;
 const IN_INTRODUCED: f64 = 0.8;
@@ -19,17 +19,17 @@ const IN_CONTINUATION: f64 = 0.5;
 const IN_OUTLINE: f64 = 0.45;
 const IN_PASSAGE: f64 = 0.4;
 
-/// A part of the question with at least this many strong (not weak) terms needs two matches. A strong term of
-/// another part can count as one of them.
+/// If a `QuestionPart` has at least this many strong terms (those without `is_weak`), an excerpt must match two strong
+/// terms instead of one. One of the two may belong to another part.
 const LONG_PART_TERMS: usize = 3;
-/// In a compound question, the coverage that an excerpt needs if it matches no strong term of another part. A
-/// part such as "what keeps them there?" relies on another part for its subject.
+/// For a question with several parts: the share of one part that an excerpt must cover if it matches no strong term of
+/// any other part. It is high, because a part such as "what keeps them there?" takes its subject from another part.
 const COVERAGE_WITHOUT_SUBJECT: f64 = 0.8;
 
 /// Bonus for two neighboring terms of the question that are neighbors in the text.
 const PAIR_BONUS: f64 = 0.12;
 const PAIRS_MAX: usize = 2;
-/// Bonuses for a heading and for a piece, scaled by the share of their terms that are in the question.
+/// Bonuses for the heading and for the `TextPiece`. Each is scaled by the share of that text's terms found in the question.
 const HEADING_BONUS: f64 = 0.25;
 const DENSITY_BONUS: f64 = 0.15;
 /// Bonus for a sentence that starts with the verb of a how-to question: "To cool the kiln, ..." or "Cool the kiln with ...".
@@ -41,9 +41,9 @@ const NAME_BONUS: f64 = 0.2;
 const TYPICAL_TERMS: usize = 12;
 const LENGTH_COST: f64 = 0.1;
 
-/// Returns the match with the part of the question that the excerpt covers best, or `None` if it answers no part.
+/// Finds the `QuestionPart` that the excerpt covers best, and returns that match. Returns `None` if it answers no part.
 ///
-/// `weights` has the weight of each term of each part within the document.
+/// `weights` holds this document's term weights, indexed by part and then by term.
 pub(super) fn best_match(
     excerpt: &Excerpt,
     text: &MatchedText<'_>,
@@ -128,7 +128,7 @@ fn is_answered(part: &QuestionPart, found: &[f64], question: &ParsedQuestion) ->
     has_enough && is_on_topic
 }
 
-/// Prefers sentences and rows to bare code and fragments, and anything to a changelog.
+/// Returns a score factor that favours sentences and rows over bare code and fragments, and penalizes changelogs.
 fn kind_factor(excerpt: &Excerpt, text: &MatchedText<'_>) -> f64 {
     let main = &text.pieces[excerpt.main];
     let factor = match main.kind {
@@ -154,7 +154,7 @@ fn kind_factor(excerpt: &Excerpt, text: &MatchedText<'_>) -> f64 {
     }
 }
 
-/// Prefers short pieces that are worded like the question.
+/// Returns a score factor that favours short pieces worded like the question.
 fn wording_factor(main: &TextPiece<'_>, part: &QuestionPart, question: &ParsedQuestion) -> f64 {
     let terms = &main.terms;
     let are_close = |pair: &&[usize]| {
@@ -173,7 +173,7 @@ fn wording_factor(main: &TextPiece<'_>, part: &QuestionPart, question: &ParsedQu
     (1.0 + PAIR_BONUS * pairs as f64) * (1.0 + DENSITY_BONUS * density) / (1.0 + LENGTH_COST * excess)
 }
 
-/// Prefers an excerpt that has the kind of answer that the question expects.
+/// Returns a score factor that favours an excerpt with the kind of answer that the question expects.
 fn answer_factor(excerpt: &Excerpt, text: &MatchedText<'_>, expects: ExpectedAnswer) -> f64 {
     let has_any = |text: &str, phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
     let mut body = excerpt.body().map(|index| &text.pieces[index]);
@@ -208,8 +208,7 @@ fn answer_factor(excerpt: &Excerpt, text: &MatchedText<'_>, expects: ExpectedAns
     if fits { factor } else { 1.0 }
 }
 
-/// Prefers an excerpt that gives instructions for the task in the question over one that only mentions the
-/// task.
+/// Returns a score factor that favours instructions for the task in the question over mere mentions of that task.
 fn instruction_factor(
     excerpt: &Excerpt,
     text: &MatchedText<'_>,

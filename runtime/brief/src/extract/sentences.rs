@@ -8,8 +8,8 @@ use super::words::Language;
 pub(super) use anthill_text::sentence::split;
 
 const CHARS_MIN: usize = 25;
-/// The number of characters that one character of a script without spaces counts as toward the minimum
-/// length, since it carries as much meaning as several letters.
+/// Weight, toward a sentence's minimum length, of a character in a script without spaces. Such a character carries as
+/// much meaning as several letters.
 const UNSPACED_WEIGHT: usize = 3;
 /// Weight of a Korean syllable, which is one character made of two or three letters.
 const SYLLABLE_WEIGHT: usize = 2;

@@ -43,7 +43,6 @@ impl SimilarityIndex {
         }
     }
 
-    /// Whether two texts are duplicates.
     pub(super) fn are_duplicates(&self, one: usize, other: usize) -> bool {
         self.normalized[one] == self.normalized[other]
             || (self.specifics[one] == self.specifics[other]
@@ -157,7 +156,7 @@ pub(super) fn centrality(vectors: &[TermVector]) -> Vec<f64> {
     ranks.into_iter().map(|rank| rank / top).collect()
 }
 
-/// Applies `hand_on` repeatedly until the ranks converge or the iteration limit is reached.
+/// Power iteration: applies the step function `hand_on` until the ranks converge or `ITERATIONS_MAX` is reached.
 fn converge(mut ranks: Vec<f64>, hand_on: impl Fn(&[f64]) -> Vec<f64>) -> Vec<f64> {
     for _ in 0..ITERATIONS_MAX {
         let next = hand_on(&ranks);

@@ -86,7 +86,7 @@ fn capitalised(text: &str) -> String {
     }
 }
 
-/// Reserves and returns the first candidate that is not taken, or else the first candidate with a number appended.
+/// Returns the first candidate that is not in `taken`, and adds it there. If all are taken, numbers the first candidate.
 pub(super) fn reserve_unique(candidates: &[String], taken: &mut BTreeSet<String>) -> String {
     let first = candidates
         .first()

@@ -6,14 +6,14 @@ use anthill_text::script;
 pub(super) use anthill_text::word::Language;
 use unicode_segmentation::UnicodeSegmentation as _;
 
-/// Assigns numbers to terms, for use in vectors.
+/// Assigns a numeric ID to each term, for use in term vectors.
 #[derive(Default)]
 pub(super) struct Vocabulary {
     numbers: HashMap<String, u32>,
 }
 
 impl Vocabulary {
-    /// Counts the occurrences of each term, keyed by its number.
+    /// Counts the occurrences of each term, keyed by the term's ID.
     pub(super) fn count_terms(&mut self, terms: &[String]) -> BTreeMap<u32, u32> {
         let mut bag = BTreeMap::new();
         for term in terms {
@@ -28,7 +28,7 @@ impl Vocabulary {
     }
 }
 
-/// Returns the terms of a question. A flag such as `--dry-run` counts as its words and as a whole.
+/// Returns the terms of a question. A flag such as `--dry-run` yields its separate words and also the whole flag.
 pub(super) fn query_terms(text: &str, language: &Language) -> Vec<String> {
     let mut terms = language.terms(text);
     let flags = tokens(text).filter(|token| token.starts_with("--") && is_flag(token));
@@ -36,7 +36,7 @@ pub(super) fn query_terms(text: &str, language: &Language) -> Vec<String> {
     terms
 }
 
-/// Returns the terms of a document's text. Names such as `build.jobs` and `maxAge` also count as their words.
+/// Returns the terms of a document's text. Names such as `build.jobs` and `maxAge` also yield their separate words.
 pub(super) fn document_terms(text: &str, language: &Language) -> Vec<String> {
     let mut terms = query_terms(text, language);
     for token in tokens(text) {

@@ -24,7 +24,7 @@ pub(super) struct OutlineLimits {
     pub(super) words: usize,
 }
 
-/// The sufficiently relevant findings, best first, each with its number.
+/// The sufficiently relevant findings, best first, each with the number by which an outline cites it.
 struct RankedFindings<'a> {
     findings: Vec<(u32, &'a Finding)>,
     similarity: SimilarityIndex,
@@ -139,7 +139,7 @@ impl<'a> RankedFindings<'a> {
             .collect()
     }
 
-    /// Returns a claim, backed by its finding and by duplicates from other documents.
+    /// Builds the claim for the finding at `position`. It cites that finding and its duplicates in other documents.
     fn claim(&self, position: usize, words_max: usize) -> OutlineClaim {
         let own = self.finding(position);
         let others = (0..self.findings.len()).filter(|other| {

@@ -53,7 +53,7 @@ impl BundleReader<'_> {
     }
 }
 
-/// Returns the output schema. `required` lists the fields in file order, which a JSON object does not preserve.
+/// Builds the output schema. Its `required` array keeps the fields in file order, because `properties` cannot.
 fn output_schema(fields: &Map<String, Value>, head: &str) -> Result<Arc<Value>, String> {
     let mut properties = Map::new();
     for (name, form) in fields {
@@ -117,7 +117,7 @@ fn field_schema(form: &Value, list: Option<&str>) -> Result<Value, String> {
     })
 }
 
-/// Replaces each `{{ COLUMN }}` by the column's name. Cells are data, so they go in the user's message and never in the instructions.
+/// Replaces each `{{ COLUMN }}` with the column's name. Cell values are data, so they appear only in the user message.
 fn substitute_columns(role: &mut RoleSpec, fields: &Map<String, Value>) {
     let text = std::mem::take(&mut role.system);
     let statements = text

@@ -22,8 +22,8 @@ use crate::roles::{CODE_TOOLS, wildcard_exclusions};
 /// The built-in tools that return the contents of files.
 const CONTENT_TOOLS: [&str; 6] = ["bash", "edit_file", "grep", "read_file", "search", "show_changes"];
 
-/// The tools of coding assistants that only run tests or tasks, or wait for, stop or fetch the output of a command.
-/// They grant nothing, and a role with `bash` does not need them.
+/// Coding assistants' tools that only run tests or tasks, or manage a running command (wait, stop, fetch output).
+/// Listing one grants nothing, and a role with `bash` does not need them.
 const BASH_HELPER_TOOLS: &str = "bashoutput killbash killshell awaitterminal getterminaloutput gettaskoutput terminallastcommand \
                              runtask runtests testfailure";
 
@@ -96,8 +96,8 @@ impl BundleReader<'_> {
             .collect()
     }
 
-    /// Returns the MCP or skill tools that `name` refers to. It can name a server (all its tools), one MCP
-    /// tool (by its full name or Copilot's name for it), or `Skill`.
+    /// Returns the MCP or skill tools that `name` refers to. `name` may be `Skill`, an MCP server (meaning all its
+    /// tools), or one MCP tool, written as its full name or in Copilot's `SERVER/TOOL` form.
     fn tool_group(&self, name: &str) -> Vec<String> {
         let tools = self
             .parsed
@@ -225,7 +225,7 @@ impl BundleReader<'_> {
         true
     }
 
-    /// Reports unknown tools: as errors in a role with an `anthill` key, and as one warning in an agent file.
+    /// Reports unknown tools: one error each if the role file has an `anthill` key, and otherwise a single warning.
     fn report_unknown_tools(&mut self, file: &RoleFile<'_>, unknown: &[String], catalog: &BTreeSet<String>) {
         let advice = unknown.iter().find_map(|tool| match tool {
             _ if tool.starts_with("mcp__") => {
@@ -396,8 +396,8 @@ fn restricts_paths(pattern: &str) -> bool {
     !matches!(pattern.trim().trim_start_matches("./"), "" | "*" | "**" | "**/*")
 }
 
-/// Parses permissions in any of their forms: a single effect, a map from tools (and optionally path patterns)
-/// to effects, or a list of rules. In a map, wildcards apply first.
+/// Parses permissions. They may be a single `allow`, `ask` or `deny`, a map from tools (and optionally path patterns)
+/// to those values, or a list of rules. In a map, wildcard names apply first.
 fn parse_permissions(value: &Value, line: usize) -> Option<Vec<PermissionRule>> {
     let rule = |name: &str, pattern: &str, effect: &Value| PermissionRule {
         name: name.to_owned(),

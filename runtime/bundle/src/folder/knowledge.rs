@@ -15,8 +15,8 @@ const OPTION_COUNT_RANGE: RangeInclusive<usize> = 2..=16;
 pub(super) const LESSONS_MAX: usize = 256;
 
 impl BundleReader<'_> {
-    /// Checks that each of a role's strategies lists its options and is passed to the agent. A composer's own
-    /// strategies are exempt.
+    /// Checks that each of a role's strategy contracts lists a valid number of options, and that the agent receives the
+    /// selected option. A role with a composer may name a strategy that lists none.
     pub(super) fn check_strategies(&mut self, role: &RoleSpec, line: usize) {
         let mut strategies = role.strategies.iter();
         let is_listed = strategies.any(|strategy| self.parsed.bundle.strategy_values(strategy).is_some());

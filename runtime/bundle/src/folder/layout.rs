@@ -39,7 +39,7 @@ const EXCLUDED_FOLDERS: [&str; 4] = [PROGRAMS, "evals", "anthill-out", "node_mod
 pub struct Layout {
     roles: RoleLocation,
     has_manifest: bool,
-    /// Whether the MCP lock file exists. Without it, `.mcp.json` is taken to be a coding assistant's and is
+    /// Whether the MCP lock file exists. If not, `.mcp.json` is assumed to belong to a coding assistant, and is
     /// ignored.
     has_lock: bool,
 }

@@ -55,8 +55,8 @@ impl From<LockedEffect> for EffectClass {
 }
 
 impl LockedTool {
-    /// Builds a tool's lock entry. An unchanged tool keeps its effect class, and a server's read-only hint
-    /// never turns a tool that was locked as a write into a read.
+    /// Builds a tool's lock entry. If the tool is unchanged since the `earlier` entry, it keeps its effect class. A
+    /// tool that was locked as a write never becomes a read, even if the server marks it read-only.
     pub fn from_listed(listed: ListedTool, earlier: Option<&Self>) -> Self {
         let effect = match earlier {
             Some(earlier)

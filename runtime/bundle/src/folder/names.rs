@@ -13,8 +13,8 @@ pub(super) const AGENT_FOLDER_NAMES: [&str; 3] = ["agents", "agent", "chatmodes"
 
 const NAME_BYTES_MAX: usize = 63;
 
-/// Returns the name of a bundle without a manifest, from the absolute path of its folder or its only file. A project and
-/// its `.claude/agents` have the same name.
+/// Derives the name of a bundle without a manifest from the absolute path of its folder or its only file. The path of a
+/// project and the path of its `.claude/agents` give the same name.
 pub fn bundle_name(path: &str) -> String {
     let mut parts = path.rsplit('/');
     let last = parts.next().unwrap_or_default();
@@ -37,8 +37,8 @@ pub(super) fn role_name(declared: Option<&str>, stem: &str) -> String {
     valid.or_else(derived).unwrap_or_else(|| "agent".to_owned())
 }
 
-/// Returns fallback names for a role whose name is taken: its file's stem, its name prefixed with its folder's, then
-/// numbered names.
+/// Returns fallback names for a role whose name is taken, in this order: the file's stem, `FOLDER-NAME`, and then
+/// `NAME-2`, `NAME-3` and so on.
 pub(super) fn fallback_names<'a>(name: &'a str, path: &str) -> impl Iterator<Item = String> + 'a {
     let mut folders = path.rsplit('/').skip(1);
     let folder = folders.find(|folder| !AGENT_FOLDER_NAMES.contains(folder));

@@ -59,7 +59,7 @@ impl BundleReader<'_> {
         reading.bundle.plans = plans;
     }
 
-    /// Warns about each plan node whose role has checks that would never run, because the node omits `review`
+    /// Warns about each plan node in which the role's checks would never run. That happens if the node omits `review`
     /// and no `check` node depends on it.
     fn warn_unreviewed(&mut self, plan: &Plan, written: &BTreeMap<String, (usize, bool)>) {
         for node in plan.iter() {
@@ -84,7 +84,7 @@ impl BundleReader<'_> {
         }
     }
 
-    /// Returns the single plan inferred from the roles or, for agent files, a plan for each role that can work alone.
+    /// Infers one default plan from the roles. Failing that, if they are agent files, returns a plan per standalone role.
     fn inferred_plans(&self) -> BTreeMap<String, Plan> {
         let roles = &self.parsed.bundle.roles;
         let is_classic = self.layout.uses_roles_folder();
@@ -112,7 +112,7 @@ impl BundleReader<'_> {
     }
 }
 
-/// Returns the plan in which the lead of a team works on the goal.
+/// Returns a plan in which a team's top delegating role (`Bundle::lead`) works on the goal.
 fn team_plan(bundle: &Bundle) -> Option<Plan> {
     let (name, role) = bundle.roles.get_key_value(bundle.lead()?)?;
     infer_plan(&BTreeMap::from([(name.clone(), Arc::clone(role))])).filter(|_| role.input != RoleInput::Item)

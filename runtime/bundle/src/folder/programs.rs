@@ -114,7 +114,7 @@ impl<'a> BundleReader<'a> {
         }
     }
 
-    /// Checks that the program and the bundle files of a command exist.
+    /// Checks that a command's program exists, and that any bundle files that the command names do too.
     pub(super) fn check_command(&mut self, line: usize, argv: &[String], readable: &[PathBuf]) {
         // The script may also be an argument of its interpreter.
         let missing = argv.iter().find(|word| {
@@ -176,8 +176,8 @@ pub(super) fn is_host(host: &String) -> bool {
     url.is_ok_and(|url| page_url::rejection_reason(&url, std::slice::from_ref(host)).is_none())
 }
 
-/// Returns a `silence_seconds_max` of the role's program or checks that is out of range or cannot be
-/// enforced.
+/// Returns the first invalid `silence_seconds_max` in a role's checks or program: one that is out of range, or that
+/// cannot be enforced.
 fn invalid_silence_limit(keys: &AnthillKeys) -> Option<u32> {
     let of_checks = keys.checks.iter().find_map(|check| match &check.0 {
         CheckSpec::Program(program) => program.silence_seconds_max,

@@ -51,7 +51,7 @@ fn extract_settings(source: &str) -> String {
 }
 
 impl BundleReader<'_> {
-    /// Returns the definition of each `tools/NAME.py` that has no TOML file beside it, with its path, name and text.
+    /// Returns (path, name, TOML settings, definition) for each `tools/NAME.py` that has no TOML file beside it.
     pub(super) fn python_tools(&mut self) -> Vec<(String, String, String, ToolFile)> {
         let mut tools = Vec::new();
         for (path, name, bytes) in self.files_in(TOOLS, ".py") {
@@ -121,7 +121,7 @@ impl BundleReader<'_> {
     }
 }
 
-/// Returns a function's tool file, or the line, message and remedy of an error.
+/// Builds the `ToolFile` for a Python function. An error is (line, message, remedy).
 fn build_tool_file(
     name: &str,
     settings: &str,

@@ -16,8 +16,8 @@ const LAUNCHERS: &str = "env nice timeout uv uvx poetry pipenv pdm npx pnpm yarn
 /// The folders of installed software, which every program may read.
 const SYSTEM_FOLDERS: [&str; 6] = ["/usr", "/bin", "/sbin", "/lib", "/opt", "/nix"];
 
-/// Returns a command's script if the program will be unable to read it: it is not in the bundle, in a system
-/// folder or in `readable`.
+/// Returns the script that a command runs if the sandbox would hide it, that is, if it is outside `programs/`, the
+/// system folders and `readable`.
 pub(super) fn unreadable_script<'a>(argv: &'a [String], readable: &[PathBuf]) -> Option<&'a str> {
     let words: Vec<&str> = argv.iter().map(String::as_str).collect();
     let script = find_script(&words)?;

@@ -73,7 +73,7 @@ impl Default for McpServerSettings {
 }
 
 impl BundleReader<'_> {
-    /// Reads the servers, and adds their locked tools.
+    /// Reads the MCP servers, and adds the tools that the lock file lists for them.
     pub(super) fn read_mcp_tools(&mut self) {
         let Some((_, lock)) = self.read_json::<McpLockFile>(LOCK) else {
             return;
@@ -110,7 +110,7 @@ impl BundleReader<'_> {
         }
     }
 
-    /// Returns the text of `.mcp.json` and its servers. In a plugin's file, the servers are at the top level.
+    /// Returns the text of `.mcp.json` and its servers. Also accepts the plugin format, with the servers at the top level.
     fn read_server_entries(&mut self) -> Option<(String, BTreeMap<String, McpServerEntry>)> {
         let (_, top) = self.read_json::<BTreeMap<String, Value>>(SERVERS)?;
         if top

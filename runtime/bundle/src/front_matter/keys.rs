@@ -36,13 +36,13 @@ pub(super) fn is_agent_key(key: &str) -> bool {
     is_supported(key) || list_contains(BEHAVIOURAL_KEYS, key)
 }
 
-/// Whether a key occurs in agent files, with or without an effect.
+/// Whether a key is known to occur in agent files, even if it has no effect.
 pub(super) fn is_known(key: &str) -> bool {
     is_agent_key(key) || (list_contains(COSMETIC_KEYS, key) && key != "examples")
 }
 
-/// Returns a key that is misplaced or misspelled, with the error message. Coding assistants ignore unknown
-/// keys, so in their agent files a typo is an error only if ignoring it would widen the role's access.
+/// Returns the first misplaced or misspelled key, with an error message. In a file without an `anthill` key, a typo is
+/// an error only if ignoring it would widen the role's access, because coding assistants ignore unknown keys.
 pub(super) fn find_mistake(keys: &Map<String, Value>) -> Option<(&str, String)> {
     let is_own_role = keys.contains_key("anthill");
     let unknown = keys.keys().filter(|key| !is_agent_key(key) && !is_cosmetic(key));

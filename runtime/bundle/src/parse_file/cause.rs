@@ -2,7 +2,7 @@
 
 use super::{FileParseError, FileSyntax};
 
-/// Maximum distance in characters between the reported column and a cause.
+/// Maximum distance, in characters, from the column of a syntax error to a character that may have caused it.
 const DISTANCE_MAX: usize = 2;
 
 /// Returns a better message for a syntax error, if its cause is recognized.

@@ -40,7 +40,7 @@ enum FileArgument {
 enum AttributeChange {
     Mode,
     Owner,
-    /// The timestamps, with the nanoseconds per unit of the call's sub-second field if it has one.
+    /// The timestamps. Holds the unit of the call's sub-second field in nanoseconds, or `None` if it has no such field.
     Times(Option<i64>),
 }
 
@@ -106,8 +106,8 @@ pub(super) struct AttributeBroker {
 }
 
 impl AttributeBroker {
-    /// Intercepts the calls of this thread and of the processes that it spawns. Returns `None` if the kernel can only
-    /// deny them.
+    /// Intercepts the attribute changes of this thread and of the processes that it spawns. Returns `None` if the
+    /// kernel cannot forward these system calls, in which case they are denied.
     pub(super) fn intercept(writable: Vec<PathBuf>) -> io::Result<Option<Self>> {
         let listener = filter::intercept(INTERCEPTED_CALLS.iter().map(|(number, ..)| *number))?;
         Ok(listener.map(|listener| Self { listener, writable }))

@@ -32,8 +32,8 @@ pub(super) struct EditableSources {
 }
 
 impl EditableSources {
-    /// Finds the sources of an environment that a bundle has chosen. If the environment is inside a bundle or a
-    /// checkout, the sources must be too.
+    /// Finds the editable sources of a Python environment that a bundle has chosen. If the environment is inside a
+    /// bundle or a checkout, only sources inside that same directory are returned.
     pub(super) fn from_untrusted(root: &Path, home: Option<&Path>) -> Self {
         let is_origin = |folder: &&Path| PROJECT_MARKERS.iter().any(|mark| folder.join(mark).exists());
         Self::find_within(
@@ -43,7 +43,7 @@ impl EditableSources {
         )
     }
 
-    /// Finds the sources of an environment that the operator has put on `PATH`.
+    /// Finds the editable sources of a Python environment that the operator has put on `PATH`.
     pub(super) fn from_trusted(root: &Path, home: Option<&Path>) -> Self {
         Self::find_within(root, Path::new("/"), home)
     }

@@ -9,8 +9,8 @@ use std::process::ExitCode;
 use super::launcher::{EXECUTABLE, FLAG, VIEW, launch};
 use super::view::init;
 
-/// Enables unprivileged host lists and workspace views. Call it first in `main`, with the process's arguments, before
-/// any thread starts.
+/// Lets this executable act as a sandbox launcher, which an unprivileged process needs for host lists and for a
+/// `SandboxView`. Call it first in `main`, with the process's arguments, before any thread starts.
 ///
 /// Returns `None` in an ordinary process. In a launcher, it either executes the program or returns the exit code.
 pub fn launch_if_requested(arguments: impl IntoIterator<Item = OsString>) -> Option<ExitCode> {

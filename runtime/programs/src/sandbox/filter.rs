@@ -127,8 +127,8 @@ const CHANGE_PROCESS: [libc::c_long; 5] = [
     libc::SYS_sched_setscheduler,
 ];
 
-/// System calls that change a priority, each with the value of the first argument that selects a user instead
-/// of a process. With that value, a target of 0 means all processes of the calling user.
+/// System calls that change a priority. Each is paired with the value of its first argument that makes it target a user
+/// instead of a process. With that value, a target ID of 0 means all processes of the calling user.
 const CHANGE_PRIORITY: [(libc::c_long, u64); 2] = [(libc::SYS_setpriority, 2), (libc::SYS_ioprio_set, 3)];
 
 /// `clone` flags that create namespaces, in which a program would gain privileges.
@@ -148,7 +148,7 @@ const X32_SYSCALL_BIT: Option<i64> = Some(0x4000_0000);
 #[cfg(not(target_arch = "x86_64"))]
 const X32_SYSCALL_BIT: Option<i64> = None;
 
-/// The compiled seccomp filters of a program, one for each error number.
+/// The compiled seccomp filters of a program, one for each `errno` with which denied calls fail.
 pub(super) struct SyscallFilter(Vec<BpfProgram>);
 
 impl SyscallFilter {
@@ -314,8 +314,7 @@ fn any_flag_rules(flags: &[libc::c_int]) -> Result<Vec<SeccompRule>, String> {
     flags.iter().map(rule).collect()
 }
 
-/// Matches calls that change a process other than the caller. All these calls identify the caller by the
-/// ID 0.
+/// Matches system calls that change a process other than the caller, that is, those whose target ID is not 0.
 fn other_process_rules() -> Result<Rules, String> {
     let other = |argument| condition(argument, SeccompCmpOp::Ne, 0).and_then(|one| new_rule(vec![one]));
     let mut rules = BTreeMap::new();
@@ -329,8 +328,8 @@ fn other_process_rules() -> Result<Rules, String> {
     Ok(rules)
 }
 
-/// Matches calls that truncate a file without opening it for writing. Older Landlock ABIs check only opening for
-/// writing, which covers `ftruncate`.
+/// Matches system calls that truncate a file without opening it for writing, which older Landlock ABIs do not check.
+/// `ftruncate` needs no rule, because its file must be open for writing.
 fn truncation_rules() -> Result<Rules, String> {
     // Both flags together open a file for neither reading nor writing, but still truncate it.
     let neither = libc::O_WRONLY | libc::O_RDWR;

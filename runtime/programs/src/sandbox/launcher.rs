@@ -35,15 +35,15 @@ use super::filter::SyscallFilter;
 use super::{namespace, own_process};
 use crate::spawn::retry_while_busy;
 
-/// The first argument of a launcher. It is followed by the Landlock ABI, `may.attributes`, whether to create a
-/// namespace, the number of readable paths and the paths themselves, the program's path and its `argv`.
+/// The first argument of a launcher. The rest are, in order: the Landlock ABI, `may.attributes`, whether to create a
+/// namespace, the number of readable paths, those paths, the program's path, and the program's `argv`.
 pub(super) const FLAG: &str = "--launch-isolated-program";
 
-/// The second argument of a view's launcher. It is followed by the view's plan.
+/// The second argument of a launcher that sets up a `SandboxView`. It is followed by the serialized `ViewPlan`.
 pub(super) const VIEW: &str = "view";
 
-/// The prefix of the program's variables in the launcher's environment. Without it, `LD_PRELOAD` would run a bundle's code in
-/// the launcher before it is isolated.
+/// The prefix added to the program's variables while they are in the launcher's environment. Without it, a bundle could
+/// set `LD_PRELOAD` to run its code in the launcher before the launcher is isolated.
 const ENV_PREFIX: &str = "ANTHILL_LAUNCH_";
 
 /// The timeout for a launcher's reply.
@@ -73,7 +73,7 @@ impl Launcher {
         })
     }
 
-    /// Like [`Self::new`], but for a view with the serialized `plan`.
+    /// Like [`Self::new`], but the launcher sets up a `SandboxView`. `plan` is the serialized `ViewPlan`.
     pub(super) fn for_view(plan: String, has_proxy: bool) -> Option<Self> {
         Some(Self {
             path: EXECUTABLE.get()?,
@@ -164,8 +164,8 @@ impl Launcher {
     }
 }
 
-/// Returns the error for a view that cannot be created. It tells the caller that the program could still run
-/// without one.
+/// Returns the error for a `SandboxView` that cannot be set up. Its kind, `Unsupported`, tells the caller that the
+/// program could still run without the view.
 pub(super) fn unsupported(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     io::Error::new(io::ErrorKind::Unsupported, cause)
 }

@@ -51,7 +51,7 @@ const LOCAL_SHARE_PATHS: [&str; 4] = [
 /// Maximum number of bytes read from a file that lists paths.
 const TEXT_BYTES_MAX: u64 = 64 * 1024;
 
-/// Returns the paths next to the directory `programs` that its executables need.
+/// Returns the sibling paths of the directory `programs` that the executables in it need, such as `lib` for `bin`.
 pub(super) fn sibling_paths(programs: &Path) -> Vec<PathBuf> {
     let Some(tree) = programs.parent() else {
         return Vec::new();
@@ -72,8 +72,8 @@ pub(super) fn sibling_paths(programs: &Path) -> Vec<PathBuf> {
     parts.map(|part| tree.join(part)).collect()
 }
 
-/// Returns other paths that the executables in `programs` need: symlinks that lead out of it, their Node packages, and
-/// Go's sources.
+/// Returns further paths that the executables in `programs` need: symlinks that point outside that directory, an
+/// enclosing `node_modules`, and the Go installation.
 pub(super) fn external_paths(programs: &Path) -> Vec<PathBuf> {
     let leads_out = |path: &PathBuf| {
         path.is_symlink()
@@ -169,7 +169,7 @@ fn world_readable(path: PathBuf) -> Vec<PathBuf> {
     if parts == inside { vec![path] } else { parts }
 }
 
-/// Returns whether a directory is, or contains, a home directory, or belongs to the system's configuration or state.
+/// Whether a directory is a home directory, contains one, or holds system configuration or state (such as `/etc`).
 pub(super) fn is_private(folder: &Path, home: Option<&Path>) -> bool {
     let homes = [Path::new("/root"), Path::new("/home")].into_iter().chain(home);
     homes.into_iter().any(|home| home.starts_with(folder))

@@ -13,12 +13,12 @@ use seccompiler::BpfProgram;
 /// The stack size of a thread that starts one program.
 const STACK_BYTES: usize = 256 * 1024;
 
-/// Maximum number of programs queued for a thread. Further ones block until there is capacity.
+/// Maximum number of program starts that wait for a thread. Further callers block until there is room.
 const QUEUE_MAX: usize = 64;
 
 type Work = Box<dyn FnOnce() + Send>;
 
-/// Spawns threads that inherit a seccomp filter. Its own thread exits when this is dropped.
+/// A thread that holds a seccomp filter and spawns other threads, which inherit it. It exits when this is dropped.
 pub(super) struct Starter {
     queue: SyncSender<Work>,
     is_filtered: bool,

@@ -33,8 +33,8 @@ const DEVICES: [&str; 6] = [
     "/dev/zero",
 ];
 
-/// Toolchains and dependencies that are installed outside a project. Each entry has the project's manifest, the
-/// variable that names the directory, its default under the home directory, and the subpaths that hold no credentials.
+/// Toolchains and dependencies that are installed outside a project. Each entry is (manifest file of projects that use
+/// it, variable that names its directory, default directory under home, subpaths that hold no credentials).
 const DEPENDENCY_STORES: [(&str, &str, &str, &[&str]); 5] = [
     (
         "Cargo.toml",
@@ -53,7 +53,7 @@ const DEPENDENCY_STORES: [(&str, &str, &str, &[&str]); 5] = [
     ("pom.xml", "MAVEN_USER_HOME", ".m2", &["repository", "wrapper"]),
 ];
 
-/// The description of a view that is passed to the launcher.
+/// The description of a `SandboxView` that is passed to the launcher.
 #[derive(Serialize, Deserialize)]
 struct ViewPlan {
     view: SandboxView,
@@ -76,8 +76,8 @@ enum Mount {
 }
 
 impl Sandbox {
-    /// Returns a spawner that runs `command` in a view, and sets the command's variables for paths in it. `variable`
-    /// looks up this process's environment.
+    /// Returns a spawner that runs `command` in `view`, and sets the command's path variables to match the view's file
+    /// system. `variable` looks up a variable in this process's environment.
     pub(crate) fn in_view(
         &self,
         view: &SandboxView,
@@ -193,8 +193,8 @@ impl Sandbox {
         (named, executables)
     }
 
-    /// Returns the readable parts of the `DEPENDENCY_STORES` that a project uses, and points the command at
-    /// them.
+    /// Returns the readable parts of the `DEPENDENCY_STORES` that a project uses, and sets their variables on
+    /// `command`.
     fn expose_dependency_stores(
         &self,
         project: &Path,
@@ -244,7 +244,7 @@ pub(super) fn add_links(path: &Path, links: &mut BTreeMap<PathBuf, PathBuf>) {
     }
 }
 
-/// Checks that this machine can give a workspace's programs a view, by running an empty program in one.
+/// Checks that this machine supports a `SandboxView`, by running an empty program in one.
 pub fn check_views() -> io::Result<()> {
     let directory = tempfile::tempdir()?;
     let root = fs::canonicalize(directory.path())?;

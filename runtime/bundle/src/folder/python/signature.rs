@@ -82,7 +82,7 @@ pub(super) fn parse(text: &str) -> Result<PythonSignature, (String, &'static str
     })
 }
 
-/// Splits at the first separator outside brackets, strings and comments. The first part has no comments.
+/// Splits at the first separator outside brackets, strings and comments. Comments are removed from the first part.
 fn split_once_top_level(text: &str, separator: char) -> Option<(String, &str)> {
     let mut first = String::new();
     let mut depth = 0_usize;

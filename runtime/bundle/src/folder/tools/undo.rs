@@ -108,7 +108,7 @@ fn resolve(tools: &BTreeMap<String, Arc<BundleTool>>, name: &str, file: UndoFile
     })
 }
 
-/// Returns the default `take`, which passes each argument that both tools have.
+/// Returns the default argument mapping for an undo tool, which passes on each argument that both tools have.
 fn default_take(undone: &BundleTool, target: &BundleTool) -> BTreeMap<String, String> {
     let given = property_names(&undone.arguments);
     let shared = property_names(&target.arguments)

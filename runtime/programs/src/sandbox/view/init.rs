@@ -1,4 +1,4 @@
-//! The two launcher processes of a view.
+//! The two launcher processes that set up a `SandboxView`.
 //!
 //! A process cannot enter a new PID namespace itself, so the outer process creates the namespaces and spawns the inner
 //! one as their first process. When the inner process exits, the kernel kills all others in the view.
@@ -24,11 +24,11 @@ use crate::sandbox::launcher::{FLAG, prepare};
 use crate::sandbox::{SIGNAL_SCOPE_ABI, has_host_list, namespace};
 use crate::spawn::retry_while_busy;
 
-/// The second argument of the inner process. It is followed by the plan and the paths of the host's Unix sockets.
+/// The second argument of the inner launcher process. The `ViewPlan` and the paths of the host's Unix sockets follow it.
 pub(in crate::sandbox) const INNER_ARGUMENT: &str = "init";
 
-/// The capabilities that root retains, so that tests behave as they do outside. Read-only mounts and the namespaces
-/// limit their reach.
+/// The capabilities that root keeps in the sandbox, so that a project's tests behave as they do outside it. Read-only
+/// mounts and the namespaces limit what these capabilities can affect.
 const RETAINED_CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
     .union(CapabilitySet::DAC_OVERRIDE)
     .union(CapabilitySet::FOWNER)

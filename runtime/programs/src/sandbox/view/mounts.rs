@@ -1,4 +1,4 @@
-//! Builds the file system of a view in a new mount namespace.
+//! Builds the file system of a `SandboxView` in a new mount namespace.
 //!
 //! Earlier commands may have planted symlinks in its directories. So the sources are opened first, and mount points are
 //! created only after the host's root is unmounted, when no symlink can lead outside.
