@@ -224,8 +224,7 @@ pub struct StepLoop<P> {
 enum StepLoopState {
     Reserving(StepId, StepAction),
     Executing(StepId, StepAction),
-    /// The step with the first ID is being recorded, and the reservation for the following step has been
-    /// requested.
+    /// The step with the first ID is being recorded. The tuple is the following step, whose reservation has been requested.
     Recording(StepId, (StepId, StepAction)),
     Concluding,
     Ended,
@@ -589,8 +588,7 @@ impl<P: RequestBuilder> LoopConversation<P> {
         }
     }
 
-    /// Starts a new conversation, unless the last turn already started one, as it may have before a failed
-    /// try.
+    /// Starts a new conversation, unless the last turn already started one. That can happen if the previous try failed.
     fn start_conversation(&mut self) {
         if self.turns.last() != Some(&ConversationTurn::NewConversation) {
             self.turns.push(ConversationTurn::NewConversation);
@@ -608,7 +606,7 @@ impl<P: RequestBuilder> LoopConversation<P> {
         self.reject(violations)
     }
 
-    /// Plans step `seq`: the next pending tool call, or else a model request.
+    /// Plans step `seq`. It is the next pending tool call if there is one, and a model request otherwise.
     fn plan_step(&mut self, seq: u32) -> (StepId, StepAction) {
         let step_id = StepId::derive(self.task_id, seq);
         let action = match self.pending_calls.pop_front() {

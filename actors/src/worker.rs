@@ -116,7 +116,7 @@ pub struct WorkerTask {
     pub workspace_copy: TaskCopy,
     /// The task's trace span, which is passed to its program.
     pub span: TraceParent,
-    /// The statements of the agent's peers, if it is a speaker or a judge.
+    /// The other agents' statements, if this agent is a speaker in a debate or a judge.
     pub peers: PeerContext,
     /// The number of times that the job has paused at an SDK worker's time limit. Each pause doubles the limit.
     pub time_pauses: u32,
@@ -130,7 +130,7 @@ pub struct CompletedWrite {
     pub arguments: Digest,
     /// The digest of the result blob.
     pub result: Option<Digest>,
-    /// Whether the blobs hold a step's complete `ToolCall` and `ToolOutput`.
+    /// Whether the blobs hold a recorded step's whole `ToolCall` and `ToolOutput`, rather than only the arguments and result.
     pub is_step: bool,
 }
 
@@ -171,7 +171,7 @@ pub struct StoredCoverage {
     pub unread: Vec<String>,
     /// Paths of documents that have changed since they were listed.
     pub changed: BTreeSet<String>,
-    /// The documents assigned to tasks, each with its hash at that time. If empty, the listing is used unchanged.
+    /// Each document's content hash when it was assigned to a task, by path. If empty, the listing is used unchanged.
     pub digests: BTreeMap<String, Digest>,
 }
 
@@ -235,8 +235,8 @@ impl Behavior for WorkerBehavior {
         }))
     }
 
-    /// The built-in join makes no calls, so it needs no slot. Otherwise a job whose work is done would queue behind the
-    /// agents of other jobs.
+    /// False for the built-in join, which makes no calls. If the join needed a slot, a job whose work is done would queue
+    /// behind the agents of other jobs.
     fn needs_slot(&self, ports: &AgentPorts) -> bool {
         let role = self
             .task
@@ -523,7 +523,6 @@ impl WorkerBehavior {
             .take()
     }
 
-    /// Loads the task's view, including its inputs.
     async fn load_view(&self, ports: &AgentPorts, role: &ReadyRole) -> Result<TaskView, AgentFailure> {
         let task = &self.task;
         load_task_view(
@@ -762,7 +761,7 @@ pub struct TaskInputs<'a> {
     pub target: Option<Digest>,
 }
 
-/// Loads a task's inputs and builds the view that native code receives.
+/// Loads a task's inputs into a `TaskView`, the description of the task that native Rust code receives.
 pub async fn load_task_view(
     ports: &AgentPorts,
     spec: &Arc<JobSpec>,

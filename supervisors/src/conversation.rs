@@ -47,11 +47,11 @@ const SPLIT_BYTES_MIN: usize = 2048;
 /// The identity on whose behalf a turn runs.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Sender {
-    /// The caller that sent this message, or the first message of its chain.
+    /// The caller that sent this message. For a chain of messages between agents, the caller that sent the first one.
     pub caller: Caller,
     /// The number of agents that the message has passed through.
     pub hops: u32,
-    /// The arrival time of the chain's first message, plus the delays of any reminders in the chain.
+    /// When the first message in this chain of agent messages arrived, plus the delays of any reminders in the chain.
     #[serde(default)]
     pub since: Option<Timestamp>,
 }
@@ -74,12 +74,12 @@ pub enum Attachment {
     Outcome(BTreeMap<String, Reminder>, ModelFeedback),
 }
 
-/// Feedback from a turn about how much and which history its model accepts.
+/// What a turn revealed about its model's limits: the prompt size that it accepts, and whether it rejects the content.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModelFeedback {
     /// Whether a content filter or the model rejected the turn.
     pub is_filtered: bool,
-    /// Whether the provider rejected a prompt as too long, or a summary's prompt omitted a turn.
+    /// Whether the provider rejected a prompt as too long, or a turn had to be omitted from the prompt for a summary.
     pub was_too_long: bool,
     /// The largest prompt that fits the model's known context window, if that is below the job's limit.
     pub window_tokens: Option<u32>,
@@ -110,8 +110,8 @@ pub struct ActiveTurn {
     pub spec: Arc<JobSpec>,
     /// The job's ID, once its submission is logged.
     pub job_id: Option<JobId>,
-    /// The job's frame number at its last logged pause, or 0 if the turn had to wait before its job was
-    /// submitted.
+    /// The sequence number of the journal frame at which the job last paused, according to the conversation's log. 0 if the
+    /// turn had to wait before its job was submitted.
     pub pause: Option<u64>,
     /// The reason for cancelling the turn, if it was stopped.
     pub stop: Option<String>,
@@ -121,8 +121,8 @@ pub struct ActiveTurn {
 }
 
 impl ActiveTurn {
-    /// Returns the caller that submits the turn's job: the sender, with access to any paths that the owner put in the
-    /// settings.
+    /// Returns the caller that submits the turn's job. This is the message's sender. If the daemon's owner supplied the
+    /// conversation's settings, the caller also gets access to the paths in them.
     pub fn submitter(&self) -> Caller {
         let sender = &self.sender.caller;
         // Besides path access, owner rights allow sharing knowledge with all tenants. Withhold them if the
@@ -148,12 +148,12 @@ pub struct ConversationState {
     pub is_deleted: bool,
     /// The base context for the next turn. Its `now` is the time of the last entry.
     context: TurnContext,
-    /// Messages without a reply. The first one stays until its turn ends.
+    /// The messages that have no reply yet. The first one stays here until the turn that answers it ends.
     mailbox: VecDeque<QueuedMessage>,
     reminder_senders: BTreeMap<String, Sender>,
     has_tried_summary: bool,
     spent: Amount,
-    /// The outcome of the last turn, retained until each steering message that joined it has its reply.
+    /// The last turn's outcome. Kept until it has been logged as the reply to each of that turn's steering messages.
     shared_end: Option<TurnEnd>,
     /// Whether the settings came from a caller who may not use local paths. `None` in the first stored format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -181,7 +181,7 @@ impl ConversationState {
         }
     }
 
-    /// Returns the summary shown to callers, or `None` if the conversation is empty or deleted.
+    /// Returns the conversation's overview for API callers, or `None` if the conversation is empty or deleted.
     pub fn row(&self) -> Option<ConversationRow> {
         Some(ConversationRow {
             user: self.settings.as_ref().filter(|_| !self.is_deleted)?.user.clone(),
@@ -667,8 +667,8 @@ fn total_bytes(turns: &[PastTurn]) -> usize {
         .sum()
 }
 
-/// Whether `turns` fill more than `sixteenths`/16 of the context, at four bytes per token, or number more than
-/// `sixteenths`/4 of `TURNS_MAX`.
+/// Whether `turns` exceed either of two thresholds: `sixteenths / 16` of the context, at four bytes per token, or
+/// `sixteenths / 4` times `TURNS_MAX` turns.
 fn history_exceeds(turns: &[PastTurn], context_tokens: usize, sixteenths: usize) -> bool {
     4 * total_bytes(turns) > sixteenths * context_tokens || 4 * turns.len() > sixteenths * TURNS_MAX
 }

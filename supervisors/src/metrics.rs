@@ -55,8 +55,8 @@ pub const COLLECTIONS_FAILED: &str = "anthill_supervisors_failed_collections_tot
 /// Journal frames that leads have made durable.
 pub const FRAMES: &str = "anthill_supervisors_frames_total";
 
-/// Ends of one model's work on a task, by `role`, `tier` (1 is the task's first model, 2 the one that it
-/// escalated to) and `outcome`: `accepted`, `refused` or `open`.
+/// Counts each time that a model finishes working on a task. Labels: `role`, `tier` (1 is the task's first model, 2 the one
+/// that it escalated to) and `outcome` (`accepted`, `refused` or `open`).
 pub const TIER_RUNS: &str = "anthill_supervisors_tier_runs_total";
 
 /// Starts and ends of delegated tasks, by `event`.

@@ -284,8 +284,8 @@ impl Node {
         self.submit_with(job_id, spec.into(), Provenance::default()).await
     }
 
-    /// Like [`Self::submit_as`], but with a provenance. A fork's spec is passed as its parent journaled it, so it may
-    /// name a stored bundle, and its workspace is already copied.
+    /// Like [`Self::submit_as`], but with a provenance. For a fork, pass the spec as the parent job journaled it. That spec
+    /// may name a stored bundle, and its workspace has already been copied.
     pub async fn submit_with(
         &self,
         job_id: JobId,
@@ -490,8 +490,8 @@ impl Node {
         run.is_some_and(|run| run.job_progress.outcome().is_none())
     }
 
-    /// Whether a job paused for a hold, an exhausted budget or a full disk quota, and would only pause again if it were
-    /// resumed.
+    /// Whether a job would pause again at once if it were resumed, because the hold, exhausted budget or full disk quota that
+    /// paused it still applies.
     pub fn stops_again(&self, job: &JobRow) -> bool {
         self.arguments.gate.would_pause_again(job)
     }
@@ -768,8 +768,8 @@ fn start_executor(handle: ExecutorHandle, arguments: ExecutorArguments, vitals: 
     })
 }
 
-/// Builds the knowledge actor's arguments. The number that identifies this node in facts is generated on every start,
-/// but used only on the first.
+/// Builds the knowledge actor's arguments. A random node ID for facts is generated on every start, but is used only if the
+/// knowledge store does not have one yet.
 fn knowledge_arguments(arguments: &NodeArguments) -> KnowledgeArguments {
     let [_, _, _, _, _, _, _, _, number @ ..] = (arguments.random)().to_le_bytes();
     let store = Arc::clone(&arguments.knowledge);

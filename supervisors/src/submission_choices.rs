@@ -251,8 +251,8 @@ impl Chooser<'_> {
     }
 }
 
-/// Picks a candidate and returns its index with the record of the choice. `at_first` is the reason given before
-/// anything has been measured.
+/// Picks a candidate, and returns its index and a `SubmissionChoice` that records the decision. `at_first` is the reason to
+/// record while too few jobs have been measured.
 fn pick_candidate(
     subject: ChoiceSubject,
     node: Option<&PlanNode>,

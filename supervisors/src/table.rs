@@ -21,7 +21,7 @@ use anthill_contracts::ports::sources::{DocumentListing, SourceError, SourcesRef
 use anthill_contracts::ports::tool::ToolRun;
 use serde_json::Value;
 
-/// Maximum total size of the cells shown to agents in a job without child jobs. They all go into one journal frame.
+/// Maximum total size of the cells shown to agents in a job without child jobs, which journals them all in one frame.
 const LOCAL_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
 /// Loads jobs' tables. Performs blocking I/O.
@@ -152,8 +152,8 @@ impl TableLoader<'_> {
         }
     }
 
-    /// Returns why a role's rows cannot run in child jobs, if they cannot. In most such cases the job's own lead would
-    /// have to make their calls anyway.
+    /// Returns why a role's table rows cannot run in child jobs, or `None` if they can. In most such cases, the parent job's
+    /// lead would have to make the rows' tool calls anyway.
     fn child_job_blocker(&self, role: &ReadyRole) -> Option<String> {
         if self.is_shadow {
             return Some("runs in a shadow".to_owned());
@@ -246,8 +246,8 @@ fn expected_column<'a>(
         })
 }
 
-/// Returns a role's output fields: its contract's properties with the required ones first, or else a single field for
-/// the whole answer.
+/// Returns a role's output fields, which are the properties of its contract, with the required ones first. If there are no
+/// properties, returns a single field for the whole answer.
 fn output_fields(role: &ReadyRole) -> Vec<OutputField> {
     let schema = role
         .contract(false)

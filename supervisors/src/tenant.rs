@@ -24,9 +24,9 @@ use crate::lead::shell::{LeadActor, LeadArguments};
 /// Maximum number of a tenant's concurrent jobs. No daemon runs more than this across all its tenants.
 pub const JOBS_MAX: usize = 10_000;
 
-/// Maximum number of tenants whose jobs a node has run since it started. This exceeds the number of keys that a daemon
-/// can have. Each tenant's supervisor stays alive at a cost of a few kilobytes, because stopping an idle one would race
-/// with its next job.
+/// Maximum number of distinct tenants that a node can run jobs for until it restarts. This exceeds the number of keys that a
+/// daemon can have. Each tenant's supervisor stays alive at a cost of a few kilobytes, because stopping an idle one would
+/// race with its next job.
 pub const TENANTS_MAX: usize = 16_384;
 
 /// Returns the name under which a tenant's supervisor is registered on its node.

@@ -63,8 +63,8 @@ impl Default for JobProgress {
 }
 
 impl JobProgress {
-    /// Creates the progress channels for a job. The delta queue is allocated up front, so a plain model call
-    /// gets a small one, because its client receives deltas through a separate stream.
+    /// Creates the progress channels for a job. The queue for streamed deltas is allocated up front. A plain model call gets
+    /// a small queue, because its client receives deltas through a separate stream.
     pub(crate) fn for_job(job_id: JobId) -> Self {
         Self::with_backlog(if job_id.is_call() { CALL_LIVE_MAX } else { LIVE_MAX })
     }
@@ -182,7 +182,7 @@ pub struct JobWatch {
     is_paced: bool,
     /// Completes when a paced watcher may read again.
     pause: Option<Pin<Box<Sleep>>>,
-    /// The streamed delta that interrupted the pause.
+    /// A streamed delta that arrived while the watcher was waiting for `pause`, and has not been returned yet.
     pending_delta: Option<(TaskId, ModelDelta)>,
 }
 

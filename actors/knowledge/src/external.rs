@@ -114,8 +114,7 @@ impl KnowledgeHandle {
         .await
     }
 
-    /// Handles an external agent's request about a receipt stored by this node or its cluster. Returns once the effect is
-    /// durable.
+    /// Handles an external agent's request about a receipt of this node or its cluster, and waits until it is durable.
     pub async fn handle_receipt_call(&self, call: ReceiptCall) -> Result<ReceiptResult, KnowledgeError> {
         let is_visible = |found: &LoadedReceipt| {
             call.tenant

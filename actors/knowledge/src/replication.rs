@@ -131,7 +131,6 @@ impl Replicator {
         (output.new_facts, output.messages)
     }
 
-    /// Returns the delay until the next round.
     pub(super) fn next_round_delay(&mut self) -> Duration {
         Duration::from_millis(self.gossip.next_round_delay_ms())
     }

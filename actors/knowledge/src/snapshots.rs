@@ -85,7 +85,6 @@ impl KnowledgeState {
         self.snapshots.insert(job_id, snapshot);
     }
 
-    /// Releases a job's snapshot.
     pub(super) fn release_snapshot(&mut self, job_id: JobId) {
         if let Some(snapshot) = self.snapshots.remove(&job_id) {
             self.base.release(&snapshot);

@@ -38,8 +38,7 @@ fn withdrawal_marker(version: Digest, node: u64) -> (JobId, ReceiptId) {
 }
 
 impl KnowledgeHandle {
-    /// Withdraws what was learned from a bundle version, except from runs whose receipts have been deleted. This is
-    /// idempotent.
+    /// Withdraws what was learned from a bundle version, except from runs whose receipts were deleted. Idempotent.
     pub async fn withdraw(&self, version: Digest) -> Result<(), KnowledgeError> {
         let beginning =
             self.call(|reply| KnowledgeMessage::Withdrawal(WithdrawalMessage::Begin { version, reply }));

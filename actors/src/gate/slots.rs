@@ -68,7 +68,6 @@ impl Default for ConcurrencyLimits {
 }
 
 impl ConcurrencyLimits {
-    /// Returns the limits for the agent queue.
     fn into_agent_limits(self) -> QueueLimits {
         let tenants = self.tenants.into_iter().map(|(name, turns)| {
             let share = QueueShare {

@@ -45,8 +45,7 @@ pub(super) fn wrap_in(name: &str, text: &str) -> String {
     format!("<<<data {name}>>>\n{text}\n<<<end {name}>>>")
 }
 
-/// Renders a row's cells verbatim. A delimiter line with the column name precedes each, and uses a marker that no cell
-/// contains.
+/// Renders a row's cells verbatim, each after a delimiter line with its column name. No cell contains the delimiter.
 pub(super) fn render_cells(row: &Map<String, Value>) -> String {
     let cells: Vec<[String; 2]> = row
         .iter()

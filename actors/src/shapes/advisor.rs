@@ -38,8 +38,7 @@ pub struct Advice {
     pub options: Vec<WeighedOption>,
 }
 
-/// Chooses among one or more options. For the first `WARMUP_JOBS` jobs, picks the first one and gives `at_first` as the
-/// reason.
+/// Picks one of the options. The first `WARMUP_JOBS` jobs get the first option, with `at_first` as the reason.
 pub fn advise(candidates: &[AdvisorOption], at_first: &str) -> Advice {
     let sum = |of: fn(&AdvisorOption) -> f64| {
         candidates

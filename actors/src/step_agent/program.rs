@@ -674,8 +674,7 @@ impl AgentState {
         self.send_to_program(Some(&RuntimeMessage::Rejected(violations)))
     }
 
-    /// Handles a program's timeout. If an SDK worker runs the task and has made progress, the job pauses. Otherwise the task
-    /// fails.
+    /// Handles a program's timeout. Pauses the job if an SDK worker has made progress, and fails the task otherwise.
     pub(super) fn on_timeout(&mut self, reason: ReasonCode, detail: &str) -> Result<(), ActorProcessingErr> {
         let role = self.arguments.origin.role.as_ref();
         let role = role.and_then(|name| self.arguments.ports.roles.get(name));

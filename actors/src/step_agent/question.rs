@@ -117,8 +117,7 @@ impl AgentState {
         }
     }
 
-    /// Reports a refused request as a job warning, because the program's framework may swallow the error. Warns once per
-    /// agent.
+    /// Adds a job warning for an agent's first refused request, because the program's framework may swallow the error.
     pub(super) fn warn_of_refusal(&mut self, reason: &str) -> Result<(), ActorProcessingErr> {
         let roles = &self.arguments.ports.roles;
         let AgentStage::Program(running) = &mut self.stage else {

@@ -357,8 +357,7 @@ impl AgentState {
         }
     }
 
-    /// Describes the task limit that was reached. Job limits are not described here, because the lead pauses and reports
-    /// those.
+    /// Describes the task limit that was reached. If a job limit was reached instead, the lead pauses the job and reports it.
     fn describe_task_limit(&self, dimension: Dimension) -> String {
         match dimension {
             Dimension::Steps => format!(

@@ -46,8 +46,7 @@ pub(super) enum AgentMessage {
         prepared: Box<Result<PreparedWork, AgentFailure>>,
         turn: Option<AgentPermit>,
     },
-    /// The agent is blocked. If a model request was aborted, `lost` holds its step and, if it may be billed, the reply to
-    /// record.
+    /// The agent is blocked. If a model request was aborted, `lost` holds its step ID, plus a reply if it may be billed.
     Blocked {
         obstacle: Box<Blocker>,
         lost: Option<(StepId, Option<Box<ModelReply>>)>,

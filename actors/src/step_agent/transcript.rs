@@ -63,8 +63,7 @@ impl AgentHistory {
         before.last().map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the part of the history that starts at the last step whose request was `question`. It has no steps if none
-    /// matches.
+    /// Returns the history starting at the last step whose request was `question`. It has no steps if none matches.
     pub fn since_request(&self, question: &ModelRequest) -> Result<Self, AgentFailure> {
         let asked = JournaledRequest::encode(question, None);
         let asked = asked.map_err(|error| AgentFailure::defect(error.to_string()))?;

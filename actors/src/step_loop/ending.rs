@@ -15,8 +15,8 @@ use crate::agent::AgentFailure;
 /// Maximum number of characters shown from a refusal.
 const REFUSAL_CHARS_MAX: usize = 200;
 
-/// A truncated reply that used at least this percentage of its token limit is attributed to that limit, not to a server
-/// limit.
+/// If a truncated reply used at least this percentage of the request's token limit, that limit is assumed to be the cause.
+/// Otherwise a lower limit on the server is assumed.
 const LIMIT_PERCENT_MIN: u64 = 90;
 
 /// The reason why a model reply ended.

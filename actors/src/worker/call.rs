@@ -101,8 +101,8 @@ async fn load_values(
     Ok(values.collect())
 }
 
-/// Inserts a placeholder for each argument that the node takes from the result of a draft write, which was
-/// recorded but never executed.
+/// Inserts placeholders for arguments that the node takes from the result of a write in a draft job. Such a write is recorded
+/// but never executed, so it has no real result.
 fn fill_draft_placeholders(node: &PlanNode, made: &mut BTreeMap<String, Value>) {
     let drafted: Value = serde_json::from_str(DRAFT_RESULT).unwrap_or_default();
     for (name, value) in made.iter_mut().filter(|(_, value)| **value == drafted) {

@@ -15,8 +15,8 @@ use anthill_text::line::shorten;
 use crate::prompts::{fence, prompt_tokens_max};
 use crate::step_agent::AgentPorts;
 
-/// The number of bytes of each statement that are shown even if they exceed the job's context limit, provided
-/// that they fit the model's window.
+/// Size up to which a peer's statement is shown even if that exceeds the job's context limit. The statements must still fit
+/// the model's context window.
 const STATEMENT_BYTES_MAX: usize = 16 * 1024;
 
 /// The line that precedes the result of a collapsed debate, in which one agent plays all the speakers.
@@ -53,7 +53,7 @@ pub fn describe_verification(role: Option<&RoleSpec>, review: Option<&Review>) -
     }
 }
 
-/// Returns the node with the instructions for its part in the debate, and whether any statement was truncated.
+/// Returns `node` with this agent's debate instructions added, and whether any peer's statement was truncated.
 pub(super) async fn add_instructions(
     ports: &AgentPorts,
     node: &Arc<PlanNode>,

@@ -237,8 +237,8 @@ fn current_round(task: &WorkerTask) -> u32 {
     u32::try_from(task.history.rejections.len()).unwrap_or(u32::MAX)
 }
 
-/// The replay key of a request that is stored as an extension of another. `whole` is the digest of the complete
-/// request.
+/// The part of a stored request that replay needs if the request is stored as a delta on another one. `whole` is the digest
+/// of the complete request.
 #[derive(serde::Deserialize)]
 struct ReplayKey {
     whole: Option<Digest>,
@@ -367,7 +367,7 @@ fn failed_write(task: &WorkerTask, known: &ReplayEntry) -> Option<ToolCallId> {
     task.failed_writes.contains(&id).then_some(id)
 }
 
-/// Whether a job rehearses a crash. Its tasks are served only from their records once they have restarted.
+/// Whether a job is a rehearsal, which tests crash recovery. Its restarted tasks may only replay recorded steps.
 pub(crate) fn is_rehearsal(spec: &JobSpec) -> bool {
     spec.labels.contains_key("anthill-rehearsal")
 }

@@ -24,8 +24,8 @@ const FAILURES_MAX: usize = 8;
 /// The prefix of an HTTP tool's error. It is stripped to keep lessons short.
 const HTTP_ERROR_PREFIX: &str = "the server responded with status ";
 
-/// Error phrases that yield no lesson. They indicate either an outage, which ends by itself, or a denial, which no
-/// lesson may help to circumvent.
+/// Error phrases from which no lesson is derived. They indicate an outage or a denial. An outage ends by itself, and a lesson
+/// must not help an agent to circumvent a denial.
 const UNREPAIRABLE: &[&str] = &[
     "timed out",
     "unavailable",

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 const REMOVED: &str = "[A message was removed here after the model's provider rejected a request.]";
 const HIDDEN: &str = "[A message is hidden here, because the model's provider may reject it.]";
 
-/// The number of consecutive rejections after which prompts omit the call arguments of the rejected turns.
-/// The next two constants do the same for answered turns, and for the notes, reminder texts and summary.
+/// Number of consecutive rejections after which prompts omit the call arguments of the rejected turns. After
+/// `HIDE_TURNS_AFTER` they also omit answered turns, and after `HIDE_RECORDS_AFTER` the notes, reminder texts and summary.
 const HIDE_ARGUMENTS_AFTER: usize = 2;
 const HIDE_TURNS_AFTER: usize = 3;
 const HIDE_RECORDS_AFTER: usize = 4;
@@ -23,7 +23,7 @@ const HIDE_RECORDS_AFTER: usize = 4;
 pub(super) struct FilterState {
     /// The number of consecutive rejected turns at the end of the history.
     rejections: usize,
-    /// The number of rejections before the latest turn, if that turn passed with something hidden.
+    /// If the latest turn passed the filter while content was hidden, the number of rejections before that turn.
     passed_after: Option<usize>,
     /// Hashes of the notes and reminders that stay hidden. These belong to the user, so they are not deleted.
     #[serde(default)]
@@ -78,7 +78,7 @@ impl FilterState {
     }
 }
 
-/// Restores the original text of each reminder in `after` that was hidden from the turn.
+/// Restores the original text of each reminder in `after` whose text was hidden during the turn.
 pub(super) fn restore_reminders(
     mut after: BTreeMap<String, Reminder>,
     before: &TurnContext,

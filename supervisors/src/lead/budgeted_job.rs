@@ -35,8 +35,8 @@ pub struct BudgetedJob {
     /// The number of pauses caused by a worker's time limit.
     #[serde(default)]
     pub(super) time_pauses: u32,
-    /// In a child job, the cost of the calls that its parent made and paid for. These calls count only against their
-    /// tasks' limits.
+    /// In a child job, the cost of the tool calls that the parent made and paid for on the child's behalf. These calls count
+    /// only against the limits of the tasks that requested them.
     #[serde(default)]
     pub(super) relayed: Amount,
     /// The tools that the relayed calls used.
@@ -202,8 +202,8 @@ impl BudgetedJob {
         Some(self.raised_steps.max(spec.work.steps_per_task_max.into()))
     }
 
-    /// Raises the job's limits. A new step limit also raises the per-task step limit if the two were equal, the job had
-    /// no step limit, or it paused at the per-task limit.
+    /// Raises the job's limits. A new step limit also raises the per-task step limit in three cases: the two limits were
+    /// equal, the job had no step limit, or the job paused at the per-task limit.
     fn top_up(&mut self, limits: BudgetLimits) {
         let are_equal = self
             .spec
@@ -262,8 +262,8 @@ impl BudgetedJob {
         self.ledger.open_task(task_id, limits);
     }
 
-    /// Charges an attempt's agent to the budget. This also opens the task's account, because a task has none while it
-    /// is queued.
+    /// Counts a new attempt's agent against the budget. Also opens the task's account in the budget ledger, because a task
+    /// has no account while it is queued.
     fn charge_agent(&mut self, task_id: TaskId) {
         self.open_task_account(task_id);
         // The limit was checked before the event was written.

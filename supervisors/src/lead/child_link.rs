@@ -1,5 +1,5 @@
-//! A parent's link to one run of a child job. It polls the child's journal and sends the parent's orders to the node
-//! that hosts the child.
+//! A parent job's link to a child job, for one run (until the child pauses or ends). It polls the child's journal and sends
+//! the parent's orders to the node that hosts the child.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tracing::debug;
 use super::budgeted_job::BudgetedJob;
 use super::machine::{ChildOrder, ChildReport, LeadInput};
 
-/// The limits of the journal polling interval, which grows while the child is inactive.
+/// The minimum interval for polling the child's journal. It grows up to `POLL_MAX` while the child is inactive.
 const POLL_MIN: Duration = Duration::from_millis(20);
 const POLL_MAX: Duration = Duration::from_millis(500);
 

@@ -98,8 +98,8 @@ impl ForkParent {
         Inheritance::new(&self.job, &self.tasks, &self.live, is_draft)
     }
 
-    /// Adds the writes of `parent`'s live (non-draft) forks to the inheritance of `own`, which is one of those forks or
-    /// the parent itself.
+    /// Adds the writes of `parent`'s non-draft forks to `inheritance`, skipping the job `own`. That job receives the
+    /// inheritance, and is either one of the forks or the parent itself.
     pub(crate) async fn add_live_forks(
         store: &dyn Store,
         parent: JobId,
@@ -189,7 +189,7 @@ fn receipt_ids(task_id: TaskId) -> impl Iterator<Item = ReceiptId> {
         .chain(others)
 }
 
-/// Returns the task `at` with its subtasks, its attempts, and the tasks of every plan node that depends on it.
+/// Returns the task `at`, its subtasks and ensemble members, and the tasks of every plan node that depends on it.
 fn dependents(job: &JobState, at: TaskId) -> BTreeSet<TaskId> {
     let Some((plan, (_, own))) = job.plan.as_ref().zip(job.node_of(at)) else {
         return job.tasks.iter().map(|(task_id, _)| *task_id).collect();

@@ -109,7 +109,7 @@ pub struct Lead<B = NoMutants> {
     prices: Prices,
     /// The job's tool call policy.
     rules: Arc<dyn Rules>,
-    /// The time at which the expiry timer for approvals and waiting calls fires, if it is armed.
+    /// When the timer that expires approval requests and waiting calls will fire, if it is armed.
     expiry_timer: Option<Timestamp>,
     /// The earliest deadline of a waiting call.
     next_wait_deadline: Option<Timestamp>,
@@ -119,7 +119,7 @@ pub struct Lead<B = NoMutants> {
     initial_events: Vec<JobEvent>,
     /// Cached copies of the job's spec, one for each other model that workers are routed to.
     specs_by_model: BTreeMap<ModelName, Arc<JobSpec>>,
-    /// The content of the plan node output that a tool changed most recently.
+    /// The new content of the last plan node output that was edited through a tool call.
     last_edited_output: Option<Blob>,
     planning: PlanningState,
     inputs: InputState,
@@ -138,7 +138,7 @@ pub struct Lead<B = NoMutants> {
     memo_keys: BTreeMap<TaskId, Option<Digest>>,
     /// The phase of each plan node that this lead has started, by index.
     nodes: BTreeMap<usize, NodePhase>,
-    /// The owners of the artifacts that tasks propose to change.
+    /// For each task that proposes a change to an artifact, the task that owns that artifact.
     owners: ArtifactOwners,
     /// The number of times each task was reopened in this run because its inputs changed.
     rework_counts: BTreeMap<TaskId, u32>,
@@ -146,8 +146,8 @@ pub struct Lead<B = NoMutants> {
     is_stopping_agents: bool,
     /// Whether any work was submitted since the job started closing.
     has_progressed: bool,
-    /// Row tasks that failed because of their provider, each with the number of rows that the provider had answered at
-    /// that time.
+    /// Tasks for table rows that failed because of a provider error. The value is the number of rows that the provider had
+    /// answered when the task failed.
     unanswered_rows: BTreeMap<TaskId, usize>,
     /// Whether the job is about to be cancelled, and therefore starts no more writes.
     is_interrupted: bool,
@@ -269,7 +269,6 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Returns the view from which agents' inputs are built.
     fn task_context(&self) -> TaskContext<'_> {
         TaskContext {
             progress: self.progress(),
@@ -312,7 +311,6 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Returns the handler that escalates tasks to larger models.
     fn model_escalation(&mut self) -> ModelEscalation<'_> {
         ModelEscalation {
             journal: &mut self.journal,

@@ -22,7 +22,7 @@ pub(super) struct ProviderRetries {
     pauses: u32,
     /// The number of retries that used tokens.
     paid: u32,
-    /// The job's total steps and tokens at the latest such pause.
+    /// The job's total steps at the latest outage pause. `tokens` holds its total tokens at that time.
     steps: u64,
     tokens: u64,
 }

@@ -88,8 +88,8 @@ mod slot;
 /// Maximum number of queued agent reports. Each agent has one in flight, and each attempt has a final report.
 const REPORTS_MAX: usize = 65_536;
 
-/// Maximum time for which an event stays buffered before it is written, so that watchers and traces see that
-/// a slow read has started.
+/// Maximum time for which an event stays buffered before it is written. The limit lets watchers and traces see that a slow
+/// read has started.
 const FLUSH_MS: u64 = 100;
 
 /// The node-wide dependencies of every lead.

@@ -32,7 +32,7 @@ use crate::watch::{JobEnd, JobWatch};
 
 mod journal;
 
-/// The time for which a call's job waits for the request that submitted it.
+/// How long the job of a plain model call waits for the submitting HTTP request to start the call.
 const CLIENT_WAIT: Duration = Duration::from_secs(30);
 
 /// A node's plain calls in progress. Clones share the same state.

@@ -24,8 +24,8 @@ impl Node {
         self.services.turn_host.get_or_init(|| host);
     }
 
-    /// Sets the source from which turns read their conversation's writes. A service that writes conversations
-    /// replaces the source with its own handle, because each handle has a separate cache.
+    /// Sets the source from which turns read their conversation's writes. A service that writes conversations must replace it
+    /// with its own store handle, because each handle has a separate cache.
     pub fn offer_turn_writes(&self, source: TurnWritesSource) {
         self.services.turn_writes.send_replace(Some(source));
     }
@@ -35,8 +35,8 @@ impl Node {
         load_turn_writes(&*self.services.store, row, is_interrupted).await
     }
 
-    /// Returns a function that checks whether the job's current run on this node has ended without finishing the job,
-    /// for example by pausing. Later runs do not affect its result.
+    /// Returns a function that checks whether the job's current run on this node has ended without finishing the job, for
+    /// example by pausing. Later runs do not affect what that function returns.
     pub fn interruption(&self, job_id: JobId) -> Option<Arc<dyn Fn() -> bool + Send + Sync>> {
         Some(self.runs.get(job_id)?.job_progress.interruption_check())
     }
@@ -46,7 +46,7 @@ impl Node {
         self.workers.get_or_init(|| directory);
     }
 
-    /// Makes a validated job's choices, and returns its updated spec and bundle with the choices made.
+    /// Chooses a validated job's shape, roles and debate forms. Returns the updated spec and bundle, and the choices.
     pub(super) async fn choose(
         &self,
         spec: Arc<JobSpec>,

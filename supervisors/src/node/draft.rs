@@ -11,9 +11,9 @@ use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::policy::{Policy, Rules};
 use anthill_contracts::ports::program::Program;
 
-/// Applies the operator's draft policy to a spec. Fails if the bundle's rules are invalid, or if a draft or fork could
-/// cause effects outside the effect ledger. A draft uses no knowledge unless it is a fork, which is shown its parent's
-/// receipts.
+/// Applies the operator's draft policy to a spec. Fails if the bundle's rules are invalid, or if a draft or fork could cause
+/// effects outside the effect ledger. Disables knowledge for a draft, unless the draft is a fork, because a fork is shown the
+/// signals in its parent's receipts.
 pub(super) fn apply_policy(
     mut spec: Arc<JobSpec>,
     bundle: &Bundle,

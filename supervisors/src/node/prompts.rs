@@ -1,4 +1,4 @@
-//! Chooses a new job's prompt version, and fits its chunk size to its models' context windows.
+//! Chooses a new job's prompt version, and fits the job's document chunk size to the context windows of its models.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub(super) type FormatCheck = Box<dyn Fn(u8) -> BoxFuture<'static, Result<bool, 
 const CHUNK_BYTES_MIN: u64 = 2048;
 
 impl Node {
-    /// Sets the check that keeps new jobs on the older nodes' prompt version until the cluster's upgrade is finalized.
+    /// Sets the check for whether the cluster's upgrade is finalized. Until it is, new jobs use the older prompt version.
     pub fn follow_format(&self, check: FormatCheck) {
         self.format_check.get_or_init(|| check);
     }
@@ -40,7 +40,7 @@ impl Node {
         })
     }
 
-    /// Returns the largest prompt that fits the known context window of every model that a job's roles may use.
+    /// Returns the largest prompt, in tokens, that fits all of a job's models. Ignores unknown context windows.
     pub fn prompt_tokens_max(&self, spec: &JobSpec, roles: &Roles) -> Option<u32> {
         let models = spec.models(roles.bundle().roles.values()).into_iter();
         let limits = models.filter_map(|model| {
@@ -49,7 +49,7 @@ impl Node {
         limits.min()
     }
 
-    /// Lowers the chunk size to fit a small context window, which would otherwise leave passages unread.
+    /// Lowers the chunk size to fit a small context window. Larger chunks would leave passages unread.
     pub(super) fn with_fitting_chunks(&self, mut spec: Arc<JobSpec>, roles: &Roles) -> Arc<JobSpec> {
         // Five eighths of a prompt, at four bytes per token.
         let bytes = self

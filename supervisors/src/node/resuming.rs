@@ -27,8 +27,8 @@ impl Node {
         Ok(run)
     }
 
-    /// Redoes a task whose work a person has rejected, and then everything built on it. Other work is retained. The job
-    /// may have ended, unless it was cancelled.
+    /// Redoes a task whose work a person has rejected, and then everything built on it. Other work is retained. This also
+    /// works for a job that has ended, but not for a cancelled one.
     pub async fn invalidate(
         &self,
         job_id: JobId,

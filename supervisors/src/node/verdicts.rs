@@ -40,7 +40,7 @@ impl Node {
             .await
     }
 
-    /// Like [`Self::judge`], but replaces only an end user's earlier verdict.
+    /// Like [`Self::judge`], but for an end user's verdict, which can replace only another verdict from an end user.
     pub async fn judge_for_end_user(
         &self,
         store: &dyn Store,
@@ -110,8 +110,8 @@ impl Node {
         Ok(response)
     }
 
-    /// Prevents the response cache from serving these tasks' replies again, whether the tasks stored them or were
-    /// served them.
+    /// Prevents the response cache from serving these tasks' model replies again. This covers replies that the tasks added to
+    /// the cache and replies that they received from it.
     async fn reject_cached_replies(
         &self,
         store: &dyn Store,
@@ -170,8 +170,8 @@ fn check_receipts(verdict: &JobVerdict, receipts: usize) -> Result<(), UserError
     Ok(())
 }
 
-/// Completes a verdict's `terms` with its job's version and sharing settings. Fails for a fork, or if the
-/// verdict has a lesson but the job may not add lessons.
+/// Fills in `terms` with the job's bundle version and its knowledge sharing setting. Fails for a fork, or if the verdict has
+/// a lesson but the job may not add lessons.
 async fn complete_verdict_context(
     store: &dyn Store,
     job_id: JobId,

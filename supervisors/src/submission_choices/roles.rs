@@ -38,7 +38,7 @@ fn role_input(plan: &Plan, node: &PlanNode) -> RoleInput {
 }
 
 impl Chooser<'_> {
-    /// Returns the cards of the bundle's roles and of the SDK workers' roles. The latter accept any kind of input.
+    /// Returns the capability cards of the bundle's roles and of SDK workers' roles. SDK roles accept any kind of input.
     fn cards(&self, bundle: &Bundle, input: RoleInput) -> Vec<RoleCard> {
         let own = bundle.roles.iter().filter(|(_, role)| {
             is_worker_role(role) && !role.proposes && !matches!(role.run, RoleRunner::Tool(_))

@@ -55,7 +55,7 @@ fn option_plan(option: &str, bundle: &Bundle) -> Option<Plan> {
     })
 }
 
-/// A shape option with its estimated tokens, the cost of those tokens, and the costs that its role cards declare.
+/// The cost estimate for one choice of plan shape. `token_cost` prices `tokens`, and `card_cost` is what its roles declare.
 struct ShapeEstimate {
     job: ResolvedJob,
     tokens: [f64; 2],
@@ -174,7 +174,7 @@ impl Chooser<'_> {
         })
     }
 
-    /// Builds a candidate, pricing the option's measured tokens with the same mix of models as its estimate.
+    /// Builds the advisor's entry for a shape. Its measured tokens are priced with the same mix of models as in its estimate.
     fn candidate(&self, name: String, record: TrackRecord, option: &ShapeEstimate) -> AdvisorOption {
         let model = self.spec.default_model(None);
         let mix = if option.token_cost > 0.0 {

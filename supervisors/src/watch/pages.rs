@@ -66,7 +66,7 @@ impl Default for FramePageCache {
     }
 }
 
-/// The frames of one page that existed when it was last read.
+/// A cached page. It holds the frames that the page had when it was last read from the store.
 #[derive(Debug)]
 struct FramePage {
     first_seq: u64,

@@ -229,8 +229,8 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Stops an agent that is still waiting for a slot, if the closing job no longer needs it. It would
-    /// otherwise delay the pause, which waits for all agents, and take a slot that other jobs can use.
+    /// Stops an agent that is still waiting for a slot, if the closing job no longer needs it. Otherwise the agent would take
+    /// a slot that other jobs can use, and would delay the pause, because a pause waits for all agents.
     pub(super) fn stop_if_waiting(&mut self, agent: AgentKey) {
         if matches!(&self.state, LeadState::Closing(closing) if closing.skips_waiting(agent.kind)) {
             self.journal.issue_now(LeadAction::StopWaiting(agent));
@@ -306,8 +306,8 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Whether enough outcomes have been reported to the knowledge actor for the job to stop. A resumable job reports
-    /// the rest when it resumes, and a node that is stopping immediately does not wait.
+    /// Whether enough outcomes have been reported to the knowledge actor for the job to stop. A job that can be resumed
+    /// reports the remaining outcomes when it resumes. Always true if the node is stopping immediately.
     fn has_reported_enough(&mut self, mode: &StopMode) -> bool {
         match mode {
             StopMode::Cancel => self.poll_final_reports(),

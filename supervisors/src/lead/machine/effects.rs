@@ -26,8 +26,8 @@ pub(super) mod write_delivery;
 pub(super) struct EffectState {
     /// The current write of each task that has one.
     pub(super) deliveries: BTreeMap<TaskId, WriteDelivery>,
-    /// The action to take for each agent once it has obeyed an order to stop. Without an entry, its task is
-    /// parked.
+    /// What to do once each agent has obeyed an order to stop. If an agent has no entry, its task is parked, which means that
+    /// it waits without an agent.
     pub(super) after_stops: BTreeMap<AgentKey, AfterStop>,
     /// The current compensation task, and the write that it undoes.
     pub(super) undoing: Option<(TaskId, ToolCallId)>,

@@ -147,9 +147,9 @@ impl StopMode {
         }
     }
 
-    /// Whether this mode replaces the `earlier` one of a job that is already closing. An immediate stop
-    /// always does. A drain replaces an outage, because the provider may recover and the job would then
-    /// continue on a draining node.
+    /// Whether this stop mode replaces `earlier`, the mode of a job that is already closing. An immediate stop always does. A
+    /// drain replaces a pause for a provider outage, because the provider may recover and the job would then continue on a
+    /// draining node.
     pub(super) fn overrides(&self, earlier: &Self) -> bool {
         self.is_immediate() || (*self == Self::Drain && earlier.is_outage())
     }
@@ -159,8 +159,8 @@ impl StopMode {
         matches!(self, Self::Pause { reason, detail, .. } if is_outage(*reason, detail))
     }
 
-    /// Whether agents may finish the calls that are already paid for. In these cases the cause of the stop does not
-    /// affect those calls: an empty provider account, for example, does not cancel a response in flight.
+    /// Whether agents may finish the calls that are already paid for. True if the cause of the stop does not affect those
+    /// calls. For example, an empty provider account does not cancel a response in flight.
     pub(super) const fn lets_calls_finish(&self) -> bool {
         match self {
             Self::Pause { reason, .. } => match reason {

@@ -241,7 +241,7 @@ pub enum LeadAction {
     Recall {
         key: AgentKey,
         request: Box<RecallRequest>,
-        /// The task's document, whose first part is prepended to the request's text.
+        /// The task's document. The start of its text is prepended to the text of the recall request.
         document: Option<DocumentSlice>,
     },
     /// Report a run's outcome to the knowledge actor.

@@ -202,7 +202,7 @@ impl<B: MutantConfig> Lead<B> {
         self.workspace.is_patch_requested
     }
 
-    /// Returns the first edited workspace copy in the node that failed the job.
+    /// Returns the first edited workspace copy among the tasks of the plan node that made the job fail.
     fn failed_copy(&self) -> Option<&TaskCopy> {
         let job = &self.journal.job;
         let standing = self.progress();
@@ -252,7 +252,7 @@ impl<B: MutantConfig> Lead<B> {
             .is_applying(self.journal.job.job_id, task_id)
     }
 
-    /// Returns the `tool` node of the task that applies the patch, and the value from which it takes its argument.
+    /// If this task applies the workspace patch, returns its `tool` node and a reference to the patch as its input.
     pub(super) fn patch_tool_node(
         &self,
         task_id: TaskId,

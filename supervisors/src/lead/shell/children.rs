@@ -12,7 +12,7 @@ use super::{LeadMessage, LeadShell, input_message};
 use crate::lead::child_link::ChildLink;
 use crate::lead::machine::ChildOrder;
 
-/// The order channel of each child run, keyed by the child's ID and its last frame before the run.
+/// The channels for orders to child jobs, one per run. The key is the child's ID and its last journal frame before that run.
 pub(super) type OrderSenders = BTreeMap<(JobId, u64), watch::Sender<Arc<ChildOrder>>>;
 
 impl LeadShell {

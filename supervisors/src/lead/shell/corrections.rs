@@ -16,7 +16,8 @@ use crate::lead::machine::MemoLookup;
 pub(super) struct Corrections(Arc<Mutex<BTreeMap<TaskId, Vec<u8>>>>);
 
 impl Corrections {
-    /// Stores a row's earlier result with its correction applied, if the result is valid and the job reuses results.
+    /// If a person has corrected a row, applies the correction to the row's earlier result and stores it for the row's
+    /// worker. Does nothing if the corrected result is invalid, or if the job does not reuse results.
     pub(super) async fn prepare(&self, ports: &AgentPorts, lookup: &MemoLookup, memo: &Memo) {
         let correcting = async {
             lookup.spec.rows.as_ref().filter(|rows| !rows.fresh)?;

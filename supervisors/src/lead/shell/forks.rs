@@ -25,8 +25,8 @@ pub(super) fn fork_point(job: &JobState, opening: &[JobEvent]) -> Option<ForkPoi
     })
 }
 
-/// Loads a job's inheritance: from its parent if it is a fork, from the live forks of that parent or of the job itself,
-/// and from other conversation turns.
+/// Loads what a job inherits from related jobs. A fork inherits from its parent and from the parent's other non-draft forks.
+/// Any other job inherits from its own non-draft forks. A conversation turn also inherits from the other turns.
 pub(super) async fn load_inheritance(
     point: Option<ForkPoint>,
     job: &JobState,
@@ -56,7 +56,7 @@ pub(super) async fn load_inheritance(
     Ok(inheritance)
 }
 
-/// Sets up a fork's agents and recalls to be served from its parent's record, and returns the lead's inheritance.
+/// Makes a fork's agents and knowledge recalls use the parent job's recorded data. Returns what the fork's lead inherits.
 async fn set_up_fork(
     point: ForkPoint,
     job: &JobState,

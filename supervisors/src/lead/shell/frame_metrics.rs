@@ -150,8 +150,8 @@ fn count_call(job: &JobState, event: &JobEvent) {
     }
 }
 
-/// Counts the results in a frame that were based on outdated data: a proposal to an artifact that has changed since, a
-/// task whose inputs have changed, or work on changed documents.
+/// Counts the results in a frame that were based on outdated data. These are proposals to an artifact that has since changed,
+/// tasks whose inputs have changed, and work on changed documents.
 fn superseded_results(job: &JobState, events: &[JobEvent]) -> u64 {
     let reopened = events.iter().filter_map(|event| match event {
         JobEvent::TaskReopened { task_id, .. } => Some(*task_id),
@@ -174,7 +174,7 @@ fn superseded_results(job: &JobState, events: &[JobEvent]) -> u64 {
     events.iter().filter(is_superseded).count() as u64
 }
 
-/// Whether a review is of a proposal whose base is older than the version that it was merged with.
+/// Whether the reviewed work is a proposal that was merged with a newer version of the artifact than the one it was based on.
 fn has_stale_base(task: &TaskState, review: &Review) -> bool {
     let mut versions = task.versions.iter().rev();
     let reviewed = versions.find(|version| version.version == review.version);

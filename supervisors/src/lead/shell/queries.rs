@@ -92,8 +92,8 @@ async fn compute_memo_key(lookup: &MemoLookup, ports: &AgentPorts) -> Option<Dig
     lookup.key(&ports.roles, &ports.natives, &coverage)
 }
 
-/// Returns the finished result if there is one, or else a partial result built by the composer of the result node's
-/// role.
+/// Returns the finished result if there is one. Otherwise returns a partial result, built by the composer of the role that
+/// produces the job's result.
 async fn compose_partial_result(partial: &PartialResult, ports: &AgentPorts) -> Option<Blob> {
     if let Some(finished) = partial.finished {
         return ports.store.blob(finished).await.ok();

@@ -21,8 +21,8 @@ use crate::lead::journal::fold;
 use crate::lead::machine::{Inheritance, InputListing};
 
 impl LeadShell {
-    /// Loads the rows in the background. The job is already journaled as running, so if two jobs start at once, at
-    /// least one sees the other and blocks its own writes.
+    /// Loads the rows in the background. If two jobs start at once, at least one sees the other and blocks its own writes,
+    /// because each is already journaled as running by this point.
     pub(super) fn load_rows(&mut self) {
         let job = self.machine.job();
         let Some((spec, table)) = job.spec.clone().zip(job.table().cloned()) else {

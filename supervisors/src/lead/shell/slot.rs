@@ -50,14 +50,14 @@ pub(crate) struct LeadSlot {
     pub(crate) lead_vitals: Vitals,
     pub(crate) blackboard_vitals: Vitals,
     request: Mutex<Option<ControlRequest>>,
-    /// Wakes a run that has no lead.
+    /// Wakes `wait_stopped`, so that a control request is noticed while the job has no lead.
     requested: Notify,
     /// The job requests that no lead has replied to, oldest first.
     unanswered: Mutex<VecDeque<(JobRequest, oneshot::Sender<RequestOutcome>)>>,
 }
 
 impl LeadSlot {
-    /// Sends a control request to the current lead, or else to the next one.
+    /// Sends a control request to the current lead. If there is none, the next lead receives it.
     pub(crate) fn send_control(&self, request: ControlRequest) {
         // Store the request first, so that a lead that attaches in between still reads it.
         let mut written = self.request();
@@ -77,7 +77,7 @@ impl LeadSlot {
         }
     }
 
-    /// Sends a job request to the current lead, or else to the next one. No reply arrives if the run ends first.
+    /// Sends a job request to the current lead, or to the next one if there is none. No reply arrives if the run ends first.
     pub(crate) fn send_request(&self, request: JobRequest) -> oneshot::Receiver<RequestOutcome> {
         let (told, answer) = oneshot::channel();
         // Hold the lock while sending, or a lead that attaches in between could receive the request twice or out of

@@ -53,8 +53,8 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Queues a task that is no longer waiting for a person. If its plan node has not been launched yet, the launch
-    /// queues it instead.
+    /// Queues a task that is no longer waiting for a person. Does nothing if the task's plan node has not been launched yet,
+    /// because launching the node will queue the task.
     pub(crate) fn wake(&mut self, task_id: TaskId) {
         let job = &self.journal.job;
         let is_open = job

@@ -4,7 +4,7 @@
 //!
 //! - A write is ordered only after a decision on its exact arguments, and only once `EffectPrepared` is durable.
 //! - An approval is valid only for the tool version and rule under which it was given.
-//! - A task with an unsettled write starts no other, unless it is nested within that write.
+//! - A task with an unsettled write starts no other write, unless the new one is nested within the unsettled one.
 
 use std::sync::Arc;
 
@@ -222,8 +222,8 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Returns the ID of another job's call whose outcome can be replayed for this one, unless the policy now denies
-    /// the call.
+    /// Returns the ID of another job's call whose outcome can be replayed for `call`. Returns `None` if the policy now denies
+    /// `call`.
     fn inherited_call(&self, call: &PendingCall<'_>) -> Option<ToolCallId> {
         let task_id = call.from.task_id;
         let found = self.journal.inheritance.find_replay(
@@ -389,7 +389,7 @@ impl<B: MutantConfig> Lead<B> {
         ruling
     }
 
-    /// Returns the time of a restore from backup that may have lost the record of this write.
+    /// Returns when the data was restored from a backup, if that restore may have erased the record that this write was sent.
     fn risky_restore_time(&self, call: &PendingCall<'_>) -> Option<Timestamp> {
         let at = self
             .rules

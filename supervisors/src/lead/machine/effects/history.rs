@@ -39,8 +39,8 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Returns the writes made before the task's run that starts at step `start`: those of its earlier
-    /// attempts and rounds, and of the tasks that it replaces.
+    /// Returns the writes that a task made before step `start`, in its earlier attempts and rounds. Also includes the writes
+    /// of the tasks that it replaces.
     pub(crate) fn earlier_writes(&self, task_id: TaskId, start: u32) -> impl Iterator<Item = &LedgerEntry> {
         let own = self.journal.job.calls.of_task(task_id);
         let own = own.filter(move |entry| entry.is_earlier || entry.seq < start);
@@ -53,8 +53,9 @@ impl<B: MutantConfig> Lead<B> {
         self.role_of(task_id).is_some_and(|role| role.is_model())
     }
 
-    /// Returns the calls of the tasks that a task may replace. These are the tasks with the same item in nodes that a
-    /// subplan round or plan repair dropped, and the tasks of its own `map` whose items are no longer listed.
+    /// Returns the calls made by tasks that `task_id` may be replacing. There are two kinds of such task: those with the same
+    /// item in a plan node that was dropped by a new subplan round or a plan repair, and those in the same `map` node whose
+    /// items are no longer listed.
     pub(crate) fn replaced_calls(&self, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {
         let job = &*self.journal.job;
         let own = job.node_of(task_id).map(|(node, _)| node);
@@ -87,8 +88,9 @@ impl<B: MutantConfig> Lead<B> {
         tasks.flat_map(|other| job.calls.of_task(*other))
     }
 
-    /// Returns an error message if a write can be neither sent nor replayed, because an identical write or the undo of
-    /// one is in doubt. The identical write may come from a replaced task, the same subtask tree or another turn.
+    /// Returns an error message if a write can be neither sent nor replayed, because an identical write is in doubt, or the
+    /// call that undoes one is. The identical write may come from a replaced task, the same subtask tree or another
+    /// conversation turn.
     pub(crate) fn doubt_error(&self, task_id: TaskId, intent: &CallIntent) -> Option<String> {
         let calls = &self.journal.job.calls;
         let of_turns = self.journal.inheritance.turns.in_doubt();
@@ -189,7 +191,7 @@ impl<B: MutantConfig> Lead<B> {
         failed.map(|entry| entry.call_id).collect()
     }
 
-    /// Returns an approved write of a task's current run that the task has not requested again under any ID.
+    /// Returns a write that was approved in the task's current attempt and round, but not requested again under any call ID.
     pub(crate) fn unsent_approved_write(&self, task_id: TaskId) -> Option<&LedgerEntry> {
         let calls: Vec<_> = self.journal.job.calls.of_task(task_id).collect();
         let mut unsent = calls.iter().enumerate().filter(|(place, entry)| {
@@ -203,8 +205,8 @@ impl<B: MutantConfig> Lead<B> {
         unsent.next().map(|(_, entry)| *entry)
     }
 
-    /// Whether a restarted program requests a different write from the one that took effect, or was approved, just
-    /// before the restart.
+    /// Whether a restarted program has diverged: just before the restart a write took effect or was approved, and the program
+    /// now requests a different one.
     pub(crate) fn has_diverged(&self, task_id: TaskId, intent: &CallIntent) -> bool {
         // A call that is already in this run's ledger has not diverged. The write that has no step yet may be
         // nested within it.
@@ -218,8 +220,8 @@ impl<B: MutantConfig> Lead<B> {
         })
     }
 
-    /// Whether a call of the task's current run never got its step, because the program took a different path after a
-    /// restart.
+    /// Whether `entry` is a call of the task's current attempt and round that was never recorded as a step, because the
+    /// program took a different path after a restart.
     pub(crate) fn is_orphan(&self, entry: &LedgerEntry, intent: &CallIntent) -> bool {
         !self.has_step(entry) && entry.call_id != intent.call_id && self.is_in_current_run(entry)
     }
@@ -233,7 +235,7 @@ impl<B: MutantConfig> Lead<B> {
         steps.any(|step| matches!(step.kind, StepKind::Tool { call_id, .. } if call_id == entry.call_id))
     }
 
-    /// Whether `write` has already been replayed for a call of the task's current run.
+    /// Whether `write` has already been replayed for a call in the task's current attempt and round.
     pub(crate) fn is_replayed(&self, task_id: TaskId, write: &LedgerEntry, intent: &CallIntent) -> bool {
         self.journal.job.calls.of_task(task_id).any(|entry| {
             entry.replays == Some(write.call_id)
@@ -298,8 +300,8 @@ pub(crate) fn forbids_retry(job: &JobState, task_id: TaskId) -> bool {
         || relayed_writes(job, task_id).any(|effect| *effect == EffectClass::Irreversible)
 }
 
-/// Returns the effect classes of the writes that a child job's parent has made, or may make, for a task and its
-/// descendants.
+/// In a child job, returns the effect classes of the writes that this task and its subtasks relayed to the parent job. The
+/// parent has made these writes, or may still make them.
 pub(crate) fn relayed_writes(job: &JobState, task_id: TaskId) -> impl Iterator<Item = &EffectClass> {
     let below = job
         .waits
@@ -321,8 +323,8 @@ pub(crate) fn same_call_as(intent: &CallIntent) -> impl Fn(&LedgerEntry) -> bool
     move |entry| entry.tool == intent.call.tool && entry.digests().any(|digest| digests.contains(&digest))
 }
 
-/// Whether `step` ended a model's round, given that `next` follows it. A round ends with a final answer or
-/// with any step of that answer's review.
+/// Whether `step` is the last step of a round of work and review, given that `next` follows it. A round ends with the model's
+/// final answer, or with any step of the review of that answer.
 fn ends_round(step: &StepRecord, next: &StepRecord) -> bool {
     let details = step.details.as_deref();
     match &step.kind {
@@ -338,8 +340,8 @@ fn ends_round(step: &StepRecord, next: &StepRecord) -> bool {
     }
 }
 
-/// Whether a turn's prompt contains more than its submitter's own message. Any earlier turn may have read or repeated
-/// untrusted text.
+/// Whether a conversation turn's prompt contains more than the submitter's own message. Such a prompt is untrusted, because
+/// any earlier turn may have read or repeated untrusted text.
 fn is_untrusted_turn(spec: &JobSpec) -> bool {
     spec.conversation.as_ref().is_some_and(|context| {
         let has_past =

@@ -41,7 +41,7 @@ pub struct Inheritance {
     pub(crate) objections: Vec<Objections>,
     /// A related job that may still write, if there is one.
     pub(crate) rival: Option<JobId>,
-    /// Maps each task served from the parent's record to the parent's task, if that ran as a child job.
+    /// Maps this job's task IDs to the parent's, for replayed tasks that the parent ran as child jobs.
     pub(crate) tasks: BTreeMap<TaskId, TaskId>,
     /// Other jobs' writes for this table's rows.
     pub(crate) rows: RowHistory,
@@ -57,7 +57,7 @@ pub(crate) struct InheritedCall {
     pub(crate) entry: LedgerEntry,
     pub(crate) job_id: JobId,
     task_id: Option<TaskId>,
-    /// The outcome as the parent's agent read it, if it did.
+    /// The digest of the tool output that the parent's agent received for this call, if it received one.
     output: Option<Digest>,
 }
 
@@ -142,8 +142,8 @@ impl Inheritance {
             .collect()
     }
 
-    /// Indexes the call at `position` in [`Self::arguments`] by the identity that this job's tool gives it. An older
-    /// version or bundle may have identified it differently.
+    /// Indexes an inherited call by its deduplication keys under this job's tool definition, because an older version or
+    /// bundle may have computed different keys. `position` is the call's index in [`Self::arguments`].
     pub fn identify(&mut self, position: usize, arguments: &Value, tool: Option<&BundleTool>) {
         let entry = &mut self.calls[position].entry;
         entry.normalized.push(normalized_digest(arguments));
@@ -190,8 +190,8 @@ impl Inheritance {
         self.reused.contains(&task_id)
     }
 
-    /// Finds an inherited call to replay for `intent`, preferring one from the same task. Each is replayed at most once
-    /// per run.
+    /// Finds an inherited call to replay for `intent`, preferring one from the same task. A task replays each inherited call
+    /// at most once per attempt and round.
     pub(crate) fn find_replay(
         &self,
         job: &JobState,
@@ -245,7 +245,8 @@ impl Inheritance {
         self.calls.iter().any(is_open).then_some("the forked job has called this tool with other arguments, which may differ only by the order of changes to a shared artifact")
     }
 
-    /// Adds the writes of another job over the same rows. `own` maps each value of the column `key` to this job's task.
+    /// Adds the writes of another job that ran over the same table rows. `own` maps each value in the column `key` to the
+    /// task that handles that row in this job.
     pub fn add_rows(
         &mut self,
         other: &JobState,
@@ -267,7 +268,7 @@ impl Inheritance {
         }
     }
 
-    /// Adds the writes that another turn of the job's conversation shares.
+    /// Adds the writes that this job inherits from another turn of the same conversation.
     pub(crate) fn add_turn(&mut self, job: &JobState, turn: &TurnWrites) {
         for entry in &turn.writes {
             // A turn that is redone or forked later replays the same writes as the first time.
@@ -298,7 +299,7 @@ impl Inheritance {
         self.calls_with_digest(once).map(|call| &call.entry)
     }
 
-    /// Returns the writes in effect that a call's task made after that call.
+    /// Returns the writes that the same task made after `call_id` and that are still in effect.
     pub(crate) fn writes_after(&self, call_id: ToolCallId) -> impl Iterator<Item = &LedgerEntry> {
         let from = self
             .positions
@@ -332,7 +333,7 @@ impl Inheritance {
 }
 
 impl InheritedCall {
-    /// Returns the order that replays the outcome that the parent's agent read.
+    /// Returns an order to replay the tool output that the parent's agent received, if it received one.
     pub(crate) fn order(&self) -> Option<CallOrder> {
         self.output.map(CallOrder::Recorded)
     }

@@ -17,13 +17,13 @@ use crate::lead::machine::plan::parts::{root_task, subtree_calls};
 #[derive(Debug, Default)]
 pub(crate) struct RowHistory {
     writes: BTreeMap<TaskId, Vec<RowWrite>>,
-    /// The jobs that were loaded. For each row, `reused_from` has the earlier jobs whose results these jobs
-    /// reused.
+    /// The other jobs whose writes have been loaded. For each row, `reused_from` lists the still earlier jobs whose results
+    /// these jobs reused.
     jobs: BTreeSet<JobId>,
     reused_from: BTreeMap<TaskId, BTreeSet<JobId>>,
     undone: BTreeSet<ToolCallId>,
     has_other_key: bool,
-    /// Each job with its end time, if it has ended, and its rows, if they are known.
+    /// For each job: its ID, its end time (`None` if it has not ended) and its rows (`None` if they are unknown).
     runs: Vec<(JobId, Option<Timestamp>, Option<BTreeSet<TaskId>>)>,
 }
 
@@ -114,7 +114,7 @@ impl RowHistory {
         ));
     }
 
-    /// Whether a job with this row was open at the time of a restore from backup, which may have lost its writes.
+    /// Whether a job with this row was unfinished at `at`, when a restore from backup may have lost that job's writes.
     pub(crate) fn was_open_at(&self, row: TaskId, at: Timestamp) -> bool {
         self.runs.iter().any(|(job_id, end, rows)| {
             *job_id < JobId::new(at.0, 0)

@@ -22,7 +22,7 @@ enum StepRelation {
     Preceding,
     /// Work that may overlap with the task.
     Parallel,
-    /// An earlier round of a model, which is still in that model's conversation.
+    /// Work from an earlier round of work and review, which the model can still see in its conversation.
     EarlierRound,
     /// An abandoned attempt, which the task may be redoing.
     Abandoned,
@@ -79,7 +79,8 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Classifies two relay tasks of the same child job. The parent knows only their callers' ancestors and runs.
+    /// Classifies the relay task `author` relative to `relay`. Both make calls for the same child job, so the parent can only
+    /// compare the ancestors of the calling tasks and the runs in which they called.
     fn relation_in_child(&self, relay: TaskId, author: TaskId) -> Option<StepRelation> {
         let job = &*self.journal.job;
         let (depth, is_same_run) =
@@ -113,7 +114,7 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Returns the writes that the current work of a task's tree made or replayed, oldest first.
+    /// Returns the writes made or replayed in a task's subtask tree, oldest first. Omits those that are no longer current.
     fn current_writes(&self, task_id: TaskId) -> Vec<(&LedgerEntry, StepRelation)> {
         let job = &*self.journal.job;
         let writes = subtree_calls(job, root_task(job, task_id))
@@ -126,8 +127,9 @@ impl<B: MutantConfig> Lead<B> {
         writes
     }
 
-    /// Whether another task's write may no longer be replayed for an identical call. That is the case if the current
-    /// work has made or replayed it, and either a different write followed or the tool is repeatable.
+    /// Whether another task's write may no longer be replayed for an identical call. True if two conditions hold: the subtask
+    /// tree's current work has already made or replayed the write, and either a different write followed it or the tool is
+    /// repeatable.
     pub(crate) fn is_superseded(&self, task_id: TaskId, write: &LedgerEntry) -> bool {
         let current = self.current_writes(task_id);
         let is_same = |entry: &LedgerEntry| entry.replays.unwrap_or(entry.call_id) == write.call_id;
@@ -199,7 +201,7 @@ impl<B: MutantConfig> Lead<B> {
             .then_some("an earlier attempt of this team has called this tool, perhaps for the same purpose")
     }
 
-    /// Returns the writes of other tasks that a task may be redoing.
+    /// Returns the writes from abandoned attempts of other tasks in the same subtask tree, which this task may be redoing.
     pub(crate) fn abandoned_writes(&self, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {
         let job = &*self.journal.job;
         let others =
@@ -209,8 +211,8 @@ impl<B: MutantConfig> Lead<B> {
         })
     }
 
-    /// Like [`Self::abandoned_writes`], but for a child job, whose writes are only in its parent's ledger and its own
-    /// steps.
+    /// Like [`Self::abandoned_writes`], but for a child job. A child's writes are in its parent's effect ledger, so this
+    /// finds them in the child's recorded steps.
     pub(crate) fn abandoned_relayed_writes(&self, task_id: TaskId) -> impl Iterator<Item = CompletedWrite> {
         let job = &*self.journal.job;
         let writers = job.waits.relayed_writes.keys().filter(|_| !self.roles.is_v1());

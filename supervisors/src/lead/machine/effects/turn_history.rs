@@ -17,7 +17,7 @@ pub struct TurnWrites {
     pub(crate) job_id: JobId,
     /// The job's last frame at the time it was read.
     pub(crate) seq: u64,
-    /// Whether neither this turn nor any later one has completed.
+    /// True if this turn did not complete, and no later turn has completed either.
     pub is_interrupted: bool,
     /// Oldest first.
     pub writes: Vec<LedgerEntry>,
@@ -38,9 +38,9 @@ impl TurnWrites {
         }
     }
 
-    /// Drops the data that was deleted with the turn's job. Deletion requires all writes in doubt to be
-    /// resolved, but the resolutions are lost. A write with `once` may thus have been confirmed, denied or
-    /// undone, so it is marked as in doubt and is neither replayed nor resent.
+    /// Updates the writes after the turn's job was deleted, dropping the data that was deleted with it. A job can be deleted
+    /// only after its writes in doubt are resolved, but the resolutions are deleted too. A write with `once` may thus have
+    /// been confirmed, denied or undone, so it is marked as in doubt and is neither replayed nor resent.
     pub(crate) fn mark_job_deleted(&mut self) {
         self.writes
             .retain(|write| write.once.is_some() || write.is_in_effect());

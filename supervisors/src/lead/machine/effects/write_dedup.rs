@@ -66,7 +66,7 @@ impl<B: MutantConfig> Lead<B> {
         found.map(|entry| entry.call_id)
     }
 
-    /// Whether a model is requesting a write again after it was given the replayed result from an earlier run.
+    /// Whether a model is requesting a write again, although it was already given that write's replayed result.
     pub(crate) fn insists_on_replayed_write(&self, call: &PendingCall<'_>) -> bool {
         let task_id = call.from.task_id;
         let mut own = self.journal.job.calls.of_task(task_id);
@@ -97,8 +97,8 @@ impl<B: MutantConfig> Lead<B> {
         Some(deduplication_key(&call.intent.call.tool, names, arguments))
     }
 
-    /// Handles a call if another call with the same identity has or may have taken effect, by making its agent wait,
-    /// replaying the outcome or denying it. Returns whether it did.
+    /// Intercepts a call if a duplicate of it has taken effect or may have. The agent is then told to wait, given the
+    /// duplicate's outcome, or denied. Returns whether the call was intercepted.
     pub(crate) fn intercept_duplicate(&mut self, cx: LeadContext, call: &PendingCall<'_>) -> bool {
         let PendingCall { from, intent, .. } = *call;
         let calls = &self.journal.job.calls;
@@ -142,8 +142,8 @@ impl<B: MutantConfig> Lead<B> {
         true
     }
 
-    /// Returns an identical write by another subtask of the same tree that is unsettled, or that was made while this
-    /// call awaited approval.
+    /// Returns an identical write by another task in the same subtask tree, if that write is unsettled or was made while
+    /// `call` was waiting for approval.
     fn concurrent_duplicate(&self, call: &PendingCall<'_>) -> Option<&LedgerEntry> {
         let PendingCall { from, intent, .. } = *call;
         let job = &*self.journal.job;
@@ -225,7 +225,7 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Whether a later call of the same task to the same MCP server failed because the server had lost its session.
+    /// Whether the task that made this call later called the same MCP server and failed because the session was lost.
     fn is_before_lost_session(&self, entry: &LedgerEntry) -> bool {
         let server = |tool: &str| match &self.roles.own_tools().tools.get(tool)?.run {
             ToolRun::Mcp(call) => Some(&call.server.name),
@@ -285,7 +285,7 @@ impl<B: MutantConfig> Lead<B> {
             .is_some_and(|details| details.cached)
     }
 
-    /// Whether an identical call may be accidental, because the agent has lost track of its earlier calls.
+    /// Whether a repeated call may be accidental. True if a model makes it, unless the tool is declared as repeatable.
     fn may_repeat_by_mistake(&self, task_id: TaskId, intent: &CallIntent) -> bool {
         let tool = self.roles.own_tools().tools.get(&intent.call.tool);
         self.runs_model(task_id) && tool.is_none_or(|tool| tool.repeats != Repeats::Allowed)
@@ -297,7 +297,7 @@ impl<B: MutantConfig> Lead<B> {
         own.filter(move |entry| !entry.is_earlier && entry.seq >= start)
     }
 
-    /// Returns the writes of a task's subtask tree after `call_id`, or all of them if that is `None`, oldest first.
+    /// Returns the writes that a task's subtask tree made after `call_id` (all of them if it is `None`), oldest first.
     fn writes_after(&self, task_id: TaskId, call_id: Option<ToolCallId>) -> Vec<&LedgerEntry> {
         let job = &*self.journal.job;
         let position = |entry: &&LedgerEntry| job.calls.position(entry.call_id);

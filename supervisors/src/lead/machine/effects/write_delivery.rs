@@ -31,8 +31,8 @@ const EXCEPTION_CHARS_MAX: usize = 16_000;
 /// Maximum number of inconclusive sends and probes per lead before a write is in doubt.
 const TRIES_MAX: u32 = 10;
 
-/// Maximum number of tries while a write cannot be sent or its resends are rejected. It replaces [`TRIES_MAX`] in those
-/// cases.
+/// Maximum number of tries if a write cannot be sent, or if its resends are rejected. In those cases this limit applies
+/// instead of [`TRIES_MAX`].
 const UNSENT_TRIES_MAX: u32 = 5;
 
 /// The delay before the second try. It doubles with each further try.
@@ -45,7 +45,7 @@ const BACKOFF_MS_MAX: u64 = 60_000;
 /// lifetime instead.
 const POSTPONE_MS_MAX: u64 = 3_600_000;
 
-/// Maximum length of one wait by an agent. It then repeats its request, so a long backoff does not delay a pause.
+/// Maximum time that an agent is ordered to wait before it asks again, so that a long backoff does not delay a pause.
 const WAIT_MS_MAX: u64 = 1000;
 
 /// This lead's progress with a task's current write. Times are milliseconds since the start of this run.
@@ -147,7 +147,8 @@ impl<B: MutantConfig> Lead<B> {
         self.journal.defer(DeferredAction::Send(from, order));
     }
 
-    /// Returns the order to send a write whose preparation is durable, unless its agent was stopped in the meantime.
+    /// Returns the action that orders an agent to send a write, now that the write's preparation is durable. Returns `None`
+    /// if the agent was stopped in the meantime.
     pub(crate) fn release_send(&mut self, from: AgentKey, order: CallOrder) -> Option<LeadAction> {
         if self.phases.is_running(from) && !self.is_stopping_agents {
             // The key may have expired while the store was slow. The agent's repeated request handles that.
@@ -187,8 +188,8 @@ impl<B: MutantConfig> Lead<B> {
         true
     }
 
-    /// If a call is an unsettled write that its program has started and can still report on, orders the agent to wait
-    /// for that outcome. Returns whether it did. Nothing is sent, so no policy decision is needed.
+    /// Handles an unsettled write that a program has already started and can still report on, by ordering the agent to wait
+    /// for the outcome. Returns whether `call` is such a write. No policy decision is needed, because nothing is sent.
     pub(crate) fn try_await_outcome(&mut self, cx: LeadContext, call: &PendingCall<'_>) -> bool {
         let key = call.intent.call_id;
         let is_started = call.intent.declared_step.is_some_and(|step| step.is_started);
@@ -203,9 +204,9 @@ impl<B: MutantConfig> Lead<B> {
         true
     }
 
-    /// Stops tracking a write that a program performs itself, when the program makes a nested request. A hold
-    /// that blocks the nested request must not count as aborting the write. The agent declares the write
-    /// again before it reports the outcome.
+    /// Stops tracking a write that a program performs itself. Called when the program makes a request nested in that write,
+    /// because a hold that blocks the nested request must not count as aborting the write. The agent declares the write again
+    /// before it reports the outcome.
     pub(crate) fn leave_enclosing_write(&mut self, task_id: TaskId) {
         let sending = self
             .effects

@@ -7,12 +7,12 @@ use anthill_contracts::job::rows::RowPlacement;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::JobState;
 
-/// Minimum number of agents per child job, and maximum number of concurrent child jobs.
+/// Minimum number of agents per child job. The same value is the maximum number of concurrent child jobs.
 const AGENTS_PER_CHILD: u32 = 8;
 const CHILDREN_MAX: u32 = 16;
 
-/// A job pauses if this many of its first rows fail. Each retry multiplies the limit by the same number, so
-/// that a table with a bad start can finish.
+/// A job pauses if this many of its first rows fail. Each retry of the rows multiplies the threshold by this number again, so
+/// that a table whose first rows are bad can still finish.
 const FAILURES_MAX: usize = 10;
 
 /// Returns the number of child jobs that run concurrently. They share `work.workers_max`.
@@ -41,7 +41,7 @@ pub(crate) fn failures_max(job: &JobState) -> usize {
     first.saturating_mul(FAILURES_MAX.saturating_pow(job.rows.retries))
 }
 
-/// Narrows a copy of a job's spec to the batch of one task.
+/// Modifies a copy of a job's spec so that its table contains only the batch of rows for `task_id`.
 pub(crate) fn narrow_to_batch(spec: &mut JobSpec, job: &JobState, task_id: TaskId) -> Option<()> {
     spec.work.workers_max /= concurrent_children(spec);
     let table = Arc::make_mut(spec.rows.as_mut()?.table.as_mut()?);

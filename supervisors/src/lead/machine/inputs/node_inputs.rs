@@ -48,7 +48,7 @@ pub struct EnsembleAnswers {
 /// The result of comparing [`EnsembleAnswers`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AnswerComparison {
-    /// Each answer's comparison key and, for a judge's answer, the number that it selects.
+    /// For each answer, its comparison key. A judge's answer also has the number of the answer that the judge selected.
     pub answers: Vec<(Digest, Option<u32>)>,
     /// The distinct answers as a JSON array, if they are the node's result.
     pub distinct: Option<Blob>,

@@ -30,7 +30,7 @@ impl<B: MutantConfig> Lead<B> {
         self.inputs.is_listing_requested && self.journal.job.table().is_some()
     }
 
-    /// Reopens the failed rows. With another model, unfinished rows also restart, unless they have requested a write.
+    /// Reopens the failed rows. If `model` is set, unfinished rows also restart with it, unless they have requested a write.
     pub(crate) fn retry_rows(&mut self, model: Option<&ModelName>) {
         self.journal.emit(JobEvent::RowsRetried {
             model: model.cloned(),

@@ -69,7 +69,7 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Whether the job's agents list the inputs themselves. After a resume, they see the documents' current state.
+    /// Whether agents must list the job's inputs because no plan node does. After a resume, they see the current documents.
     pub(crate) fn agents_list_inputs(&self) -> bool {
         let job = &self.journal.job;
         let has_inputs = job.spec.as_ref().is_some_and(|spec| !spec.inputs.is_empty());

@@ -26,8 +26,8 @@ use crate::lead::machine::mutants::LeadMutants;
 use crate::lead::machine::tasks::assignment::agent_receipt_id;
 use crate::lead::machine::{LeadAction, LeadContext};
 
-/// The job's current state, with the events and actions that are waiting for the next frame, and the state of its run
-/// reports.
+/// The job's current state, plus the events and actions that are waiting for the next frame. Also tracks the outcome reports
+/// sent to the knowledge actor.
 #[derive(Debug, Clone)]
 pub(crate) struct JournalBuffer {
     pub(crate) job: BudgetedJob,
@@ -41,7 +41,7 @@ pub(crate) struct JournalBuffer {
     pub(crate) degradation: DegradationLevel,
     /// The number of armed wall time timers to ignore, because the limit was raised after they were armed.
     stale_wall_timers: u32,
-    /// Whether an event since the last check of waiting calls may have ended a wait.
+    /// Whether calls that are waiting must be checked again, because an event since the last check may have ended a wait.
     pub(crate) may_end_waits: bool,
     pub(crate) inheritance: Arc<Inheritance>,
 }
@@ -65,7 +65,8 @@ pub(crate) struct Outbox {
     pub(crate) buffered: usize,
     pub(crate) blobs: Vec<Blob>,
     pub(crate) deferred: Vec<DeferredAction>,
-    /// Actions that need not wait, because anything that they cause is journaled after the events that they depend on.
+    /// Actions to issue without waiting for a sync. This is safe because anything that they cause is journaled after the
+    /// events that they depend on.
     pub(crate) ready: Vec<DeferredAction>,
     /// The frames in flight, in order, each with the actions that are waiting for it.
     pub(crate) in_flight: VecDeque<(u64, Vec<DeferredAction>)>,
@@ -125,8 +126,8 @@ impl JournalBuffer {
         }
     }
 
-    /// Like [`Self::emit`], but does not trigger a frame. Nothing may depend on the event before the job's next frame
-    /// is durable.
+    /// Like [`Self::emit`], but does not trigger a frame. Nothing may depend on the event until the job's next frame is
+    /// durable.
     pub(crate) fn emit_buffered(&mut self, event: JobEvent) {
         self.emit(event);
         self.outbox.buffered += 1;
@@ -154,8 +155,8 @@ impl JournalBuffer {
         }
     }
 
-    /// Whether a task was degraded, used a fallback model or had a prompt truncated. Its outcome is then no evidence
-    /// about its model, strategy or signals. For the planning task, this covers all tasks.
+    /// Whether a task was degraded, used a fallback model or had a prompt truncated. If so, its outcome says nothing about
+    /// its model, strategy or signals. For the planning task, returns whether this applies to any task of the job.
     pub(crate) fn was_impaired(&self, task_id: TaskId) -> bool {
         let had_less = |task: &TaskState| task.level >= DegradationLevel::SmallModels || task.is_impaired();
         if task_id == TaskId::planning(self.job.job_id) {
@@ -257,8 +258,8 @@ impl JournalBuffer {
         is_over
     }
 
-    /// Lowers the model costs in a step's reservation, so that a crash charges no more than was reserved from the
-    /// tenant's budget.
+    /// Lowers the model cost in a step's reservation to `lowered`, the amount reserved from the tenant's budget. A crash then
+    /// charges no more than that.
     pub(crate) fn lower_reservation(&mut self, task_id: TaskId, step_id: StepId, lowered: Amount) {
         let held = self.job.ledger.reserved_for(step_id);
         let amount = held.minus(held.model_usage().minus(lowered));
@@ -348,8 +349,8 @@ impl JournalBuffer {
     }
 }
 
-/// Whether an event can change the outcome of a waiting call. The most frequent events cannot, so they skip
-/// that check.
+/// Whether an event can change the outcome of a waiting call. False for the most frequent events, so that waiting calls need
+/// not be checked again after them.
 const fn may_end_wait(event: &JobEvent) -> bool {
     !matches!(
         event,

@@ -99,7 +99,7 @@ fn task_score(job: &JobState, task_id: TaskId) -> Option<u32> {
     }
 }
 
-/// Returns the given nodes with their attempts and subtasks.
+/// Returns the given plan nodes, together with their ensemble members and subtasks.
 fn with_parts(job: &JobState, nodes: &[usize]) -> Vec<usize> {
     let is_owned = |node: &PlanNode| {
         let owner = node.within.as_ref().and_then(|owner| job.node_index(owner));

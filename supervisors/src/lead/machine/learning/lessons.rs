@@ -22,14 +22,14 @@ use crate::lead::machine::tasks::assignment::worker_receipt_id;
 
 const OBJECTION_BYTES_MAX: usize = 400;
 
-/// The bytes shared by an example's task, objection and answer. The limit leaves space for labels and masks.
+/// Maximum combined size of the task, objection and answer in an example. The limit leaves space for labels and masks.
 const EXAMPLE_BYTES_MAX: usize = 440;
 
-/// The part of `EXAMPLE_BYTES_MAX` that the task and the objection are each guaranteed.
+/// The number of bytes out of `EXAMPLE_BYTES_MAX` that are guaranteed to the task, and likewise to the objection.
 const EXAMPLE_PART_BYTES: usize = 120;
 
 impl JournalBuffer {
-    /// Journals the lessons that apply if this version is accepted.
+    /// Journals the lessons that the task will propose if the artifact version `body` is accepted.
     pub(crate) fn stage_lessons(&mut self, task_id: TaskId, mut lessons: Vec<Proposal>, body: &Blob) {
         if self.open_receipt(task_id).is_none() {
             return;
@@ -65,7 +65,7 @@ impl JournalBuffer {
         }
     }
 
-    /// Finalizes the lessons of a task that is about to end. Rejected work yields only warnings.
+    /// Finalizes the lessons of a task that is about to end. Rejected work yields only `avoid` lessons and tool lessons.
     pub(crate) fn finalize_lessons(&mut self, task_id: TaskId, failure: Option<ReasonCode>) {
         if failure.is_some_and(|reason| !reason.judges_work()) || self.open_receipt(task_id).is_none() {
             return;
@@ -94,7 +94,8 @@ impl JournalBuffer {
         state.map_or(&[], |state| &state.proposals)
     }
 
-    /// Returns the first objection as a lesson for the whole role, and the task as an example for similar tasks.
+    /// Returns up to two lessons from a task: the first objection to its work, which applies to the whole role, and the task
+    /// itself as an example for similar tasks.
     fn objection_lessons(&self, task_id: TaskId, accepted: Option<&str>) -> Vec<Proposal> {
         let may_quote = self.job.spec.as_ref().is_some_and(|spec| spec.may_be_quoted());
         let task = self.job.tasks.get(&task_id).filter(|_| may_quote);
@@ -124,8 +125,8 @@ impl JournalBuffer {
         lessons
     }
 
-    /// Returns an accepted first answer as an example. Only a role whose work was rejected before needs one,
-    /// so the task's receipt must include an objection or an example.
+    /// Returns an example lesson built from an answer that was accepted in the first round. Returns `None` unless the agent
+    /// was shown an objection or an example, because only a role whose work was rejected before needs examples.
     fn accepted_example(&self, task_id: TaskId, answer: &str) -> Option<Proposal> {
         let mut shown = self
             .open_receipt(task_id)?
@@ -195,7 +196,7 @@ fn first_objection(task: &TaskState) -> Option<&str> {
     )
 }
 
-/// Whether an objection reveals its task's answer, as in "expected billing". That would mislead other tasks.
+/// Whether an objection reveals its task's answer, as in "expected billing". As a lesson, it would mislead other tasks.
 fn reveals_answer(objection: &str, accepted: Option<&str>) -> bool {
     let objection = objection.to_lowercase();
     let Some(accepted) = accepted else {

@@ -32,7 +32,7 @@ impl TaskIdentity {
 #[derive(Debug)]
 pub(crate) struct Objections {
     subject: TaskIdentity,
-    /// The task's ID in the fork, if other tasks have the same node and item.
+    /// The task's ID in the fork. Set only if the node and item do not identify the task uniquely.
     only_for: Option<TaskId>,
     violations: Vec<Violation>,
 }
@@ -55,7 +55,7 @@ impl Objections {
         })
     }
 
-    /// Returns a review that carries the inherited objections to a fork's task, unless the task already has it.
+    /// Returns a review with the objections that a fork's task inherits. Returns `None` if the task already has that review.
     pub(crate) fn review(all: &[Self], job: &JobState, task_id: TaskId) -> Option<Review> {
         let artifact_id = Review::inherited_id(task_id);
         if job

@@ -155,8 +155,8 @@ impl JournalBuffer {
         }
     }
 
-    /// If `task_id` is a repeated subplan's own task, reports the outcomes of the tasks that were waiting for that
-    /// subplan to end.
+    /// If `task_id` is the task of a repeating `subplan` node, reports the outcomes of the tasks inside that subplan, which
+    /// were held back until it ended.
     pub(crate) fn report_subplan_tasks(&mut self, task_id: TaskId) {
         let own = self.job.node_of(task_id).filter(|(_, node)| is_repeated(node));
         if let Some((plan, (_, subplan))) = self.job.plan.as_ref().zip(own) {
@@ -243,9 +243,9 @@ impl JournalBuffer {
         task.is_refused(task_id, receipt_id) || (receipt_id == task.worker_receipt(task_id) && has_failed())
     }
 
-    /// Returns the tokens spent by a receipt's run: its agent's recorded steps across all attempts. A planner is
-    /// attributed the whole job's steps, because the plan's shape determines them. The result depends only on the
-    /// journal, so every lead computes the same one.
+    /// Returns the tokens used by the agent that a receipt belongs to, summed over its recorded steps in all attempts. For a
+    /// planner, counts all of the job's steps, because the plan's shape determines them. The result depends only on the
+    /// journal, so every lead computes the same value.
     fn run_tokens(&self, receipt_id: ReceiptId, task_id: TaskId) -> Option<RunTokenUsage> {
         let is = |kind: AgentKind| receipt_id == ReceiptId::derive(task_id, kind.as_str());
         if let Some(choice) = choices::choice_for_receipt(&self.job, receipt_id) {
@@ -365,7 +365,7 @@ impl JournalBuffer {
         }
     }
 
-    /// Returns the outcome of a tier whose work was rejected before the task escalated.
+    /// Returns the outcome for a model whose work was rejected. `tier` is the model's position in the escalation order.
     fn rejected_tier_outcome(&self, task_id: TaskId, task: &TaskState, tier: usize) -> Option<ScoredOutcome> {
         let class = match task.refused_tiers.get(tier)?.escalation.reason {
             ReasonCode::OpinionRejected => EvidenceClass::Judge,
@@ -436,14 +436,14 @@ impl JournalBuffer {
         Some((self.job.node_index(&subplan.id)?, subplan.until.as_ref()?))
     }
 
-    /// Whether a task's report must wait for the result of its subplan's round, because it includes the lesson from
-    /// that round.
+    /// Whether a task's outcome report must wait until its repeating subplan has ended, because the report includes the
+    /// lesson from the subplan's round.
     fn awaits_round(&self, task_id: TaskId) -> bool {
         let fixed = self.redone_subplan(task_id);
         fixed.is_some_and(|(subplan, _)| !self.job.nodes[subplan].is_complete())
     }
 
-    /// Returns the `until` condition that a subplan met after this task redid its work.
+    /// If this task was redone in a later round of a subplan that then succeeded, returns the subplan's `until`.
     fn condition_met_by_round(&self, task_id: TaskId) -> Option<&PlanCondition> {
         let (subplan, until) = self.redone_subplan(task_id)?;
         let state = &self.job.nodes[subplan];
@@ -451,7 +451,7 @@ impl JournalBuffer {
     }
 }
 
-/// Returns the cost of the worker that a report is about, if a check judged its work.
+/// Returns the cost of the worker agent whose outcome `report` describes. Returns `None` unless a check judged its work.
 pub(in crate::lead) fn work_cost(job: &JobState, report: &RunReport) -> Option<WorkCost> {
     let Receipt {
         task_id, receipt_id, ..
@@ -490,8 +490,8 @@ fn was_revised(task: &TaskState) -> bool {
     violations.any(|violation| violation.reason.judges_work())
 }
 
-/// Scores revised work by its first version, which was rejected. The final score is retained as a
-/// self-report, which changes no weights but lets the agent propose lessons.
+/// Gives revised work the score of its rejected first version, which is 0. The final score is added as a self-reported
+/// outcome, which changes no weights but lets the agent propose lessons.
 fn as_first_attempt(mut outcomes: Vec<ScoredOutcome>) -> Vec<ScoredOutcome> {
     let measured = outcomes
         .first()

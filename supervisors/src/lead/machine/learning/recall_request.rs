@@ -113,8 +113,8 @@ impl<'a> TaskContext<'a> {
         })
     }
 
-    /// Returns the tenant, scope and attributes that an agent's tool call guards are matched against. They are built as
-    /// for its recall.
+    /// Returns the tenant, scope and attributes that guards are matched against when this agent calls a tool. They are built
+    /// in the same way as in the agent's recall request.
     pub(crate) fn task_properties(&self, key: AgentKey) -> TaskProperties {
         let agent = self.profile(key);
         let known = agent.and_then(|agent| Some((agent, agent.role()?)));
@@ -269,8 +269,8 @@ impl<'a> AgentProfile<'a> {
         }
     }
 
-    /// Returns the models that the agent may be routed to, each with its model-specific attributes. Empty for critics,
-    /// planners and nodes with a pinned model.
+    /// Returns the models that the agent may be routed to, each with its model-specific attributes. Empty for critics and
+    /// planners, and for an ensemble member that has a fixed model.
     fn model_options(&self, role: &ReadyRole, prices: &Prices) -> Vec<ModelOption> {
         if self.kind != AgentKind::Worker || self.node.and_then(pinned_model).is_some() {
             return Vec::new();
@@ -325,8 +325,8 @@ impl<'a> AgentProfile<'a> {
         }
     }
 
-    /// Whether the agent can follow textual lessons. Its role must receive them, and be a program or a model that
-    /// understands language.
+    /// Whether the agent can follow textual lessons. This requires a role that receives lessons, and that is run by a program
+    /// or by a model that understands language.
     fn follows_lessons(&self, role: &ReadyRole) -> bool {
         role.receives_signals() && self.understands_language(role)
     }

@@ -131,7 +131,7 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Drops the pending recalls of a closing job, except for critics that will still review paid work.
+    /// Drops the pending recalls of a closing job, but keeps those for critics that will still review paid-for work.
     pub(crate) fn cancel_recalls(&mut self) {
         let reviews = self.reviews_while_closing();
         self.phases.retain(|phase| match phase {

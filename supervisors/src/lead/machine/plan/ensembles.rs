@@ -33,7 +33,7 @@ struct EnsembleMember {
     task_id: TaskId,
     node: Arc<PlanNode>,
     state: Attempt,
-    /// The number of the answer that this member selected, if it is a selecting judge.
+    /// If this member is a judge that selects among the answers, the number of the answer that it selected.
     choice: Option<u32>,
     tokens: u64,
 }
@@ -139,7 +139,7 @@ impl<B: MutantConfig> Lead<B> {
             && standing.dep_indexes(index).into_iter().all(is_ready)
     }
 
-    /// Whether a node is an ensemble with a dependency, other than a member, that is being redone.
+    /// Whether a node is an ensemble that is waiting for a dependency to be redone. Its own members do not count.
     pub(crate) fn awaits_new_input(&self, index: usize) -> bool {
         let standing = self.progress();
         let is_input = |dep: usize| standing.plan_node(dep).is_some_and(|dep| dep.part.is_none());
@@ -360,7 +360,7 @@ impl<B: MutantConfig> Lead<B> {
         self.add_members(node, added, reason);
     }
 
-    /// Builds the plan node for a member that does `owner`'s work in `role`, after `peers`.
+    /// Builds the plan node for a member of the ensemble node `owner`. The member runs in `role` and starts after `peers`.
     fn member_node(
         &self,
         owner: &PlanNode,
@@ -436,8 +436,8 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Completes the node with the winner's answer, or else with all distinct answers, and cancels the unfinished
-    /// members.
+    /// Completes the node with the winner's answer, or with all distinct answers if there is no winner. Cancels the
+    /// unfinished members.
     fn select_result(&mut self, node: &EnsembleNode<'_>, winner: Option<&EnsembleMember>, why: String) {
         let open = node.members.iter().filter(|member| member.state == Attempt::Open);
         let grace = node.node.width.as_ref().and_then(|width| width.grace);

@@ -155,7 +155,7 @@ impl Invalidator<'_> {
         self.journal.discard_lessons(task_id);
     }
 
-    /// Drops an ensemble node's earlier members, so that it restarts with its full budget.
+    /// Drops an ensemble node's earlier members, so that the node restarts with its full budget.
     pub(crate) fn drop_members(&mut self, task_id: TaskId) {
         let job = &self.journal.job;
         let owner = job
@@ -229,8 +229,9 @@ impl Invalidator<'_> {
         }
     }
 
-    /// Retries the unread documents according to the new listing. Documents that have changed since they were read are
-    /// read again, and the work on deleted ones is discarded. A failed writer is retried too.
+    /// Retries the unread documents according to the new listing. Documents that have changed since they were read are read
+    /// again, and the work on deleted ones is discarded. Also retries the task that writes the job's result, if it alone
+    /// failed.
     pub(crate) fn retry_unread(&mut self, listed: &[Arc<MapItem>]) {
         if let Some(writer) = self.progress().failed_writer() {
             self.reopen(writer, None);
@@ -287,7 +288,7 @@ impl Invalidator<'_> {
         }
     }
 
-    /// Reopens the tasks of one document. Returns the document's parts that have no task yet.
+    /// Reopens the tasks of one document. Returns the document's chunks that have no task yet.
     fn retry_document(&mut self, path: &str, tasks: &[TaskId], listed: &[Arc<MapItem>]) -> Vec<Arc<MapItem>> {
         let now = document_parts(path, listed);
         let is_same = |task_id: &TaskId| {

@@ -17,8 +17,8 @@ use crate::lead::machine::tasks::phases::TaskPhase;
 use crate::lead::machine::teams::changes;
 use crate::lead::machine::{Lead, MutantConfig};
 
-/// The list read from another node's output for a `map` node, or the reason why there is none. `None` if the node's
-/// list does not come from an output.
+/// The items that a `map` node reads from another node's output. `Err` says why they could not be read, and `None` means that
+/// the items do not come from an output.
 type FoundList = Option<Result<Vec<Arc<MapItem>>, String>>;
 
 /// The decision on whether a plan node starts.
@@ -231,8 +231,8 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Drops the listing once every node that needs it has been launched. Its items, possibly 100,000 of them, are in
-    /// the tasks by then.
+    /// Drops the input listing once every node that needs it has been launched. By then the tasks hold its items, of which
+    /// there may be 100,000.
     fn drop_listing_if_unused(&mut self) {
         let Some(plan) = &self.journal.job.plan else {
             return;

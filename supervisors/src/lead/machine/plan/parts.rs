@@ -93,7 +93,7 @@ pub(crate) fn branches(job: &JobState, task_id: TaskId) -> Vec<String> {
     names
 }
 
-/// Returns the model that an attempt is pinned to, which bypasses routing.
+/// Returns the fixed model of one of a `width` node's parallel attempts, if it has one. A fixed model bypasses routing.
 pub(crate) fn pinned_model(node: &PlanNode) -> Option<&ModelName> {
     match node.part.as_deref()? {
         NodePurpose::Attempt { model, .. } => model.as_ref(),

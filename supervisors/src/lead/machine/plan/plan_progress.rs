@@ -35,7 +35,8 @@ pub(crate) struct PlanProgress<'a> {
 }
 
 impl<'a> PlanProgress<'a> {
-    /// Whether a task may reuse an earlier job's result. It must have an agent, and be reviewed or be a table row.
+    /// Whether a task may reuse an earlier job's result. The task must be run by an agent, and must either have its work
+    /// reviewed or be a table row.
     pub(crate) fn wants_memo(&self, task_id: TaskId) -> bool {
         let reviewed = self
             .job
@@ -64,7 +65,7 @@ impl<'a> PlanProgress<'a> {
         }
     }
 
-    /// Whether a task's next worker reads no recorded blob, because the task has an item and no steps yet.
+    /// Whether a task's next worker can start without loading a recorded blob. True if the task has an item and no steps.
     pub(crate) fn needs_no_recorded_blobs(&self, task_id: TaskId) -> bool {
         let task = self.job.tasks.get(&task_id);
         task.is_some_and(|task| task.item.is_some() && task.steps.is_empty())
@@ -90,8 +91,8 @@ impl<'a> PlanProgress<'a> {
         open.map(|(task_id, _)| *task_id).collect()
     }
 
-    /// Returns the output of the plan's last node. If that node was skipped, returns the last output produced on the
-    /// way to it.
+    /// Returns the output of the plan's last node. If that node was skipped, searches backward through its dependencies for
+    /// an output.
     pub(crate) fn final_output(&self) -> Option<Digest> {
         let last = self.last_node()?;
         let mut open = vec![last];
@@ -114,7 +115,7 @@ impl<'a> PlanProgress<'a> {
         None
     }
 
-    /// Returns the last top-level node that is not dropped and that no other such node depends on.
+    /// Returns the plan's last top-level node that no other top-level node depends on. Dropped nodes are ignored.
     pub(crate) fn last_node(&self) -> Option<usize> {
         let plan = self.job.plan.as_ref()?;
         let needed = |(index, node): &(usize, &Arc<PlanNode>)| {
@@ -135,7 +136,7 @@ impl<'a> PlanProgress<'a> {
         }
     }
 
-    /// Returns the `reduce` task that writes the job's result, if it alone caused the job to fail.
+    /// Returns the `reduce` task that writes the job's result, if the job failed only because that task failed.
     pub(crate) fn failed_writer(&self) -> Option<TaskId> {
         let index = self.result_node()?;
         let mut unsound = (0..self.job.nodes.len()).filter(|other| !self.node_succeeded(*other));
@@ -253,8 +254,8 @@ impl<'a> PlanProgress<'a> {
         self.job.nodes[index].tasks.iter().filter(open).copied().collect()
     }
 
-    /// Returns why an earlier lead's planning failed, if it did, given the number of rejected proposals. In that case
-    /// the planning task is not restarted, and no further proposal is requested.
+    /// Returns why planning failed under an earlier lead, if it did. `proposals` is the number of rejected proposals. After
+    /// such a failure, the planning task is not restarted and no further proposal is requested.
     pub(crate) fn planning_failure(&self, proposals: u32) -> Option<String> {
         if proposals >= PROPOSALS_MAX {
             return self.job.refused.last().map(|reasons| reasons.join("; "));

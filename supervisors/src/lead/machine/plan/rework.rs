@@ -9,8 +9,8 @@ use crate::lead::machine::lifecycle::LeadState;
 use crate::lead::machine::tasks::phases::TaskPhase;
 use crate::lead::machine::{Lead, MutantConfig};
 
-/// Maximum number of times per run that a task is reopened because its documents changed. Without a limit, constantly
-/// changing files would keep a job running forever.
+/// Maximum number of times that one lead reopens a task because its documents changed. Without a limit, constantly changing
+/// files would keep a job running forever.
 pub(crate) const REWORKS_MAX: u32 = 3;
 
 impl<B: MutantConfig> Lead<B> {

@@ -148,7 +148,7 @@ fn reflection_prefix(subplan: &str) -> String {
     format!("An earlier round of `{subplan}` did not pass: ")
 }
 
-/// Returns the reasons in a node's instructions why earlier rounds of `subplan` did not pass, one per round.
+/// Extracts from a node's instructions the reasons why earlier rounds of `subplan` did not pass, one per round.
 pub(crate) fn reflections<'a>(node: &'a PlanNode, subplan: &str) -> impl Iterator<Item = &'a str> {
     let begin = reflection_prefix(subplan);
     let lines = node.instructions.iter().flat_map(|text| text.lines());

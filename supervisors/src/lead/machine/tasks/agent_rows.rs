@@ -19,8 +19,8 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Returns up to `rows_max` open tasks, each after the task that delegated it, and the number omitted. A plan's
-    /// tasks are listed only once they have started, because a table may queue thousands.
+    /// Returns rows for up to `rows_max` unfinished tasks, and the number of tasks omitted. A subtask follows the task that
+    /// delegated it. A plan's tasks are listed only once they have started, because a table may queue thousands.
     pub(crate) fn agent_rows(&self, rows_max: usize) -> (Vec<ActorRow>, usize) {
         let job = &self.journal.job;
         let mut below: BTreeMap<Option<TaskId>, Vec<TaskId>> = BTreeMap::new();

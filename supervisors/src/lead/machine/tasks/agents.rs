@@ -158,8 +158,8 @@ impl<B: MutantConfig> Lead<B> {
         Some(spec)
     }
 
-    /// Returns the spec that a worker runs with. Its model is the one chosen for the task, or else the default for the
-    /// role.
+    /// Returns the spec that a worker runs with. The spec names the model chosen for the task, or the role's default model if
+    /// none was chosen.
     fn worker_spec(&mut self, key: AgentKey) -> Option<Arc<JobSpec>> {
         let spec = self.journal.job.spec.as_ref()?;
         let role = author_role(&self.journal.job, key.task_id).and_then(|name| self.roles.get(name));
@@ -213,8 +213,8 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Whether a program's latest step failed, was run again and failed again, as in an outage. A failure that is only
-    /// replayed does not count, because it would never clear.
+    /// Whether a program's latest step failed twice in a row, as in an outage. A replayed failure does not count, because it
+    /// would never clear.
     fn has_failing_step(&self, task_id: TaskId) -> bool {
         let job = &self.journal.job;
         let steps = job.tasks.get(&task_id).map_or(&[][..], TaskState::current_steps);

@@ -93,8 +93,8 @@ pub(crate) fn receipt_state(job: &JobState, key: AgentKey) -> Option<&ReceiptSta
     job.receipts.get(&agent_receipt_id(job, key))
 }
 
-/// Returns the model chosen for a worker: its node's pinned model, else the one in its receipt, else the one that the
-/// task escalated to.
+/// Returns the model chosen for a worker. In order of precedence: the model fixed by its plan node, the model in its receipt,
+/// and the model that the task escalated to.
 pub(crate) fn routed_model(job: &JobState, key: AgentKey) -> Option<&ModelName> {
     if job.rows.has_other_model {
         return None;
@@ -114,7 +114,7 @@ pub(crate) fn task_degradation(job: &JobState, task_id: TaskId) -> DegradationLe
     task.map_or(DegradationLevel::Usual, |task| task.level)
 }
 
-/// Returns the models that a worker may be routed to. From `DegradationLevel::SmallModels` on, that is only the smallest one.
+/// Returns the models that a worker may be routed to. At `DegradationLevel::SmallModels` or above, returns only the smallest.
 pub(crate) fn routable_models<'a>(
     spec: &'a JobSpec,
     role: Option<&'a RoleSpec>,
@@ -193,8 +193,8 @@ pub(crate) fn input_digests(job: &JobState, node: &PlanNode) -> Vec<Digest> {
     outputs_for(job, node, makers)
 }
 
-/// Returns the job's document coverage so far, as relevant to the node `asking`. Other subplans are excluded, because
-/// they read separately.
+/// Returns which of the job's documents have been read so far. If the node `asking` is in a subplan, other subplans are
+/// excluded, because they read the documents separately.
 pub(crate) fn coverage(job: &JobState, asking: Option<&PlanNode>) -> StoredCoverage {
     let mut covered = StoredCoverage::default();
     let Some(plan) = job.plan.as_ref() else {

@@ -47,9 +47,9 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Cancels a pause for a provider outage if work was submitted while the last calls were finishing, and resumes as
-    /// a new lead would. Each such resume requires new work, so this cannot loop. A job whose wall time ran out
-    /// meanwhile still pauses.
+    /// Calls off a pause for a provider outage if an agent submitted work while the last calls were finishing. The job then
+    /// resumes as it would under a new lead. This cannot loop, because each such resume requires new work. A job whose wall
+    /// time ran out meanwhile still pauses.
     pub(crate) fn resume_after_outage(&mut self) {
         let is_over =
             matches!(&self.state, LeadState::Closing(closing) if closing.is_outage()) && self.has_progressed;

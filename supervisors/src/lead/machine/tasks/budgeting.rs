@@ -60,8 +60,9 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Reserves a local read. If it fits, the agent proceeds at once and the reservation is written with the job's next
-    /// frame. That frame usually records the step too, so the read costs one sync instead of two.
+    /// Reserves budget for a step that only reads the job's documents. If it fits, the agent proceeds at once and the
+    /// reservation is written with the next frame. That frame usually records the step too, so the read costs one sync
+    /// instead of two.
     pub(crate) fn on_reserve_read(&mut self, from: AgentKey, wanted: Reservation) {
         let events = self.journal.outbox.events.len();
         let held = self.journal.outbox.deferred.len();
@@ -90,8 +91,8 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Releases the reservations that a program's earlier run made for concurrent calls. Its next run gives those calls
-    /// different IDs.
+    /// Releases the reservations for concurrent calls that a program made before it restarted, because it gives those calls
+    /// different IDs after the restart.
     pub(crate) fn release_concurrent_reservations(&mut self, task_id: TaskId) {
         let job = &self.journal.job;
         if job.ledger.task_reserved(task_id).is_zero() || self.runs_model(task_id) {
@@ -187,8 +188,8 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Records that a budget limit was reached, and pauses the job with its partial result. `rejected` is the rejected
-    /// task and the minimum amount that it needs.
+    /// Records that a budget limit was reached, and pauses the job with its partial result. `rejected` holds the task whose
+    /// reservation was rejected, and the minimum amount that it needs.
     pub(crate) fn pause_at_limit(&mut self, rejected: Option<(TaskId, Amount)>, dimension: Dimension) {
         if self.state != LeadState::Working {
             return;
@@ -207,8 +208,8 @@ impl<B: MutantConfig> Lead<B> {
         );
     }
 
-    /// Handles the end of the wall time budget. Calls that were being allowed to finish after another limit are stopped
-    /// too.
+    /// Handles the end of the wall time budget. If the job is already closing and letting its calls finish, stops those
+    /// calls.
     pub(crate) fn on_wall_time_exhausted(&mut self) {
         if !self.journal.consume_wall_timer() {
             return;

@@ -70,7 +70,7 @@ impl CrashHandler<'_> {
         None
     }
 
-    /// Handles the end of a task's backoff, which follows a crash or precedes a repeated question to a person.
+    /// Handles a task's timer. After a crash backoff, queues the task. Otherwise rearms the timer for a person's answer.
     pub(crate) fn end_backoff(&mut self, task_id: TaskId) {
         if self.phases.leave(task_id, TaskPhase::BackingOff) {
             self.phases.enter(task_id, TaskPhase::Queued);

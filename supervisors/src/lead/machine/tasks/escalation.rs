@@ -60,8 +60,8 @@ impl ModelEscalation<'_> {
         true
     }
 
-    /// Journals the model that a worker starts with, unless a receipt names it. Without this, only the model's rejected
-    /// work would be attributed to it.
+    /// Journals the model that a worker starts with, unless a receipt already names it. Without this record, work would be
+    /// attributed to the model only when that work is rejected.
     pub(crate) fn record_model(&mut self, worker: AgentKey) {
         if let Some(model) = self.unrecorded_model(worker).cloned() {
             let task_id = worker.task_id;
@@ -171,7 +171,7 @@ impl ModelEscalation<'_> {
     }
 }
 
-/// Returns the last model call that the given tier made while working on the task.
+/// Returns the last model call made for the task's work by the model at position `tier` in the escalation order.
 fn last_model_call(task: &TaskState, tier: usize) -> Option<&StepRecord> {
     let asks =
         |step: &&StepRecord| step.phase == StepPhase::Work && matches!(step.kind, StepKind::Model { .. });

@@ -3,8 +3,8 @@
 //! A question needs no agent, and a job that is only waiting for answers needs no lead. The open questions are derived
 //! from the journal, so a later lead waits for the same answers.
 //!
-//! An answer's deadline is a journaled wall clock time, because it must span restarts and periods without a process,
-//! which a monotonic clock cannot. Changing the system clock therefore moves it. Counting only the time of runs would
+//! An answer's deadline is a journaled wall clock time, because it must span restarts and periods without a process, which a
+//! monotonic clock cannot. Changing the system clock therefore moves it. Counting only the time for which the job runs would
 //! not work, because a job that waits without a lead would never time out.
 
 use anthill_contracts::codes;
@@ -30,8 +30,8 @@ pub struct PersonAnswer {
     pub text: String,
     /// The caller who answered.
     pub by: String,
-    /// The task attempt whose question is being answered. The answer is resent until a lead replies, and must not be
-    /// mistaken for the answer to a later question.
+    /// The task attempt that asked the question. This is needed because the answer is resent until a lead replies, and must
+    /// not be mistaken for the answer to a later question.
     pub asked_by: u32,
 }
 

@@ -296,14 +296,14 @@ impl<B: MutantConfig> Lead<B> {
         calls.any(|entry| entry.state == CallState::Prepared)
     }
 
-    /// Whether the plan handles a task's failure, so that the job need not pause at the task's limits.
+    /// Whether the plan can handle this task's failure. If so, the job need not pause when the task reaches its own limits.
     pub(crate) fn handles_failure(&self, task_id: TaskId) -> bool {
         let node = self.journal.job.node_of(task_id);
         node.is_some_and(|(_, node)| node.optional || node.part.is_some()) || self.compensates_on_failure()
     }
 
-    /// Turns an SDK worker's failure at the default per-task step limit into a pause of the job. A limit set by the
-    /// plan remains a failure.
+    /// Pauses the job instead of failing the task if an SDK worker has reached the default per-task step limit. Reaching a
+    /// limit that the plan sets still fails the task.
     fn pause_if_at_step_limit(&self, task_id: TaskId, failure: AgentFailure) -> AgentFailure {
         let job = &self.journal.job;
         let is_of_worker = self

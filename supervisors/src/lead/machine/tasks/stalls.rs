@@ -85,8 +85,8 @@ pub(crate) fn attempts_max(job: &JobState) -> u32 {
     job.spec.as_ref().map_or(1, |spec| spec.work.attempts_max)
 }
 
-/// Returns the notes on stalled attempts to show to a task's next agent. A smaller model's stall is included only if
-/// the job also shows rejected work.
+/// Returns the notes on stalled attempts to show to a task's next agent. A stall of the previous, smaller model is included
+/// only if `routing.show_failed` is set.
 pub(crate) fn stall_notes(task: &TaskState, routing: &RoutingSpec) -> impl Iterator<Item = Violation> {
     let before = task.stall_before().filter(|_| routing.show_failed);
     let own = task.stalls.iter().map(String::as_str);

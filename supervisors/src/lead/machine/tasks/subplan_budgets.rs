@@ -20,9 +20,8 @@ pub(crate) enum BudgetFit {
     Exceeds(Dimension),
 }
 
-/// Returns how many more agents a task may use, or `None` if its node has no such limit. Agents that crashed, stalled
-/// or were replaced by a larger model count as used. An interrupted attempt does not, because it is not the task's
-/// fault.
+/// Returns how many more agents a task may use, or `None` if its node has no such limit. Agents that crashed, stalled or were
+/// replaced by a larger model count as used. An interrupted agent does not count, because that is not the task's fault.
 pub(crate) fn agents_left(job: &JobState, task_id: TaskId) -> Option<u64> {
     let share = job.node_of(task_id).and_then(|(_, node)| node.budget.agents)?;
     let lost = job.tasks.get(&task_id).map_or(0, TaskState::lost_agents);
@@ -39,8 +38,8 @@ pub(crate) struct SubplanBudgets<'a> {
 }
 
 impl SubplanBudgets<'_> {
-    /// Whether a step in flight has reserved some of `dimension`, and may release part of its worst case when it ends.
-    /// Steps of agents that are themselves waiting, or are gone, release nothing.
+    /// Whether waiting could free budget in `dimension`. True if a step in flight has reserved some, because the step may
+    /// cost less than its worst case. Ignores the steps of agents that are gone or are themselves waiting for budget.
     pub(crate) fn may_be_released(&self, from: AgentKey, dimension: Dimension) -> bool {
         let waits =
             |agent: &AgentKey| *agent == from || self.waiters.iter().any(|(other, ..)| other == agent);
@@ -56,8 +55,8 @@ impl SubplanBudgets<'_> {
         })
     }
 
-    /// Lowers a step's reservation to fit the remaining budgets of its task and subplans. Waiting for other steps
-    /// cannot increase those.
+    /// Lowers a step's reservation to fit the remaining budgets of its task and subplans. Waiting for other steps would not
+    /// help, because these remainders cannot grow.
     pub(crate) fn fit_task_and_subplans(&self, from: AgentKey, wanted: Reservation) -> Amount {
         let ledger = &self.job.ledger;
         let held = ledger.reserved_for(wanted.step_id);
@@ -131,8 +130,8 @@ impl SubplanBudgets<'_> {
         room
     }
 
-    /// Returns the amount that a subplan's tasks have spent on their current work, and the amount reserved by its other
-    /// running agents.
+    /// Returns two amounts for a subplan: what its tasks have spent since they were last reopened, and what its running
+    /// agents other than `from` have reserved.
     fn committed_within(&self, subplan: &str, from: AgentKey, dimension: Dimension) -> (u64, u64) {
         let Some(plan) = &self.job.plan else { return (0, 0) };
         let belongs = |task_id: &TaskId| {

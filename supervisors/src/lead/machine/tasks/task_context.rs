@@ -65,7 +65,7 @@ pub(crate) struct TaskContext<'a> {
 }
 
 impl<'a> TaskContext<'a> {
-    /// Returns how many times a task's work may be revised: its role's limit, or else the job's.
+    /// Returns how many times a task's work may be revised. The role's limit overrides the job's.
     pub(crate) fn rounds_max(&self, task_id: TaskId) -> u32 {
         let role = author_role(self.job, task_id).and_then(|name| self.roles.get(name));
         let own = role.and_then(|role| role.spec.rounds);
@@ -320,7 +320,6 @@ impl<'a> TaskContext<'a> {
         })
     }
 
-    /// Returns the contract of a node's output.
     fn output_contract(&self, node: &PlanNode) -> Option<&'a str> {
         let role = self
             .roles

@@ -252,8 +252,8 @@ impl<B: MutantConfig> Lead<B> {
     }
 }
 
-/// Returns a key that is equal for identical changes. The key differs after the owner has rewritten its output, which
-/// discards earlier changes.
+/// Returns a key that is equal for identical changes to an artifact. The key changes if the task that owns the artifact
+/// rewrites it, because a rewrite discards earlier changes.
 fn change_key(job: &JobState, name: &str, owner: Option<TaskId>, call: &LeadCall) -> ToolCallId {
     let change = match call {
         LeadCall::AppendArtifact { text, list, .. } => json!([text, list]).to_string(),
@@ -278,8 +278,8 @@ fn is_change_present(artifact: ArtifactText<'_>, call: &LeadCall) -> bool {
     }
 }
 
-/// Returns the index of an identical change made before the task, or one of its ancestors, restarted. Each such change
-/// satisfies one repeated call.
+/// Returns the index of an identical change that was made before the task `by` or one of its ancestors restarted. Each such
+/// change can stand in for one repeated call.
 fn earlier_change(job: &JobState, by: TaskId, key: ToolCallId) -> Option<usize> {
     job.shared.authors(key).iter().position(|(author, since)| {
         lineage(job, by).any(|above| {

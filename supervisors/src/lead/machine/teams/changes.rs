@@ -94,9 +94,9 @@ fn proposes_changes(roles: &Roles, node: &PlanNode) -> bool {
     role.is_some_and(|role| role.spec.proposes)
 }
 
-/// Returns the change that the task `by` is to propose to `owner`'s artifact. After a rejected proposal, its base is
-/// the version that the proposal was merged with. If the task is being redone, its base is the version that it last
-/// produced.
+/// Returns the change that the task `by` will propose to the artifact of the task `owner`. If an earlier proposal was
+/// rejected, the base is the version which that proposal was merged with. If `by` is being redone, the base is the version
+/// that it last produced.
 pub(crate) fn change_to_propose(job: &JobState, by: TaskId, owner: TaskId) -> Option<ProposedChange> {
     let (_, node) = job.node_of(by)?;
     let written = job.tasks.get(&owner)?;

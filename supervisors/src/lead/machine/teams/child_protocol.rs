@@ -43,7 +43,7 @@ pub struct ChildOrder {
     pub after: u64,
     /// The events of the child's first frame. Empty if that frame is known to exist.
     pub opening: Vec<JobEvent>,
-    /// The child's limits, in which wall time covers only this run. `None` cancels the child.
+    /// The child's budget limits. The wall time limit applies only to this run. `None` cancels the child.
     pub limits: Option<BudgetLimits>,
     /// Whether the child must finish its model calls and pause.
     pub pauses: bool,
@@ -52,8 +52,8 @@ pub struct ChildOrder {
 }
 
 impl ChildOrder {
-    /// Whether the ordered run has yet to start or is still in progress, given the child's last frame number, status
-    /// and reason.
+    /// Whether the run that this order requests is unfinished, including if it has not started. `seq` is the child's last
+    /// journal frame, and `status` and `reason` are its current state.
     pub fn is_run_open(&self, seq: u64, status: JobStatus, reason: Option<ReasonCode>) -> bool {
         !status.is_terminal()
             && (self.limits.is_none()
@@ -101,14 +101,14 @@ pub(crate) enum ChildStop {
     /// All of the child's agents are waiting for the parent.
     WaitingForParent,
     Exhausted(Dimension),
-    /// The child paused. Holds the reason for pausing the parent too, unless the parent ordered the pause or the cause
-    /// may have cleared.
+    /// The child paused. `Some` means that the parent must pause too, in this mode. `None` means that the parent ordered the
+    /// pause, or that its cause may have cleared.
     Paused(Option<StopMode>),
 }
 
 impl ChildReport {
-    /// Builds a report for a child whose journal has `seq` frames. `is_recent` is true if this lead has seen the run
-    /// while it was open.
+    /// Builds a report for a child whose journal has `seq` frames. `is_recent` is true if this lead saw the child's run
+    /// before it ended.
     pub fn new(order: &ChildOrder, child: &BudgetedJob, seq: u64, is_recent: bool) -> Self {
         let calls = child
             .waits

@@ -142,8 +142,8 @@ impl<B: MutantConfig> Lead<B> {
         )
     }
 
-    /// Returns a child's share of the remaining budget. If too little remains, returns `None`, and pauses the job
-    /// unless other work may still release budget.
+    /// Returns the share of the job's remaining budget to grant to a child. If too little remains, returns `None` and also
+    /// pauses the job, unless other work may still release budget.
     fn next_grant(&mut self, cx: LeadContext, task_id: TaskId) -> Option<Amount> {
         let job = &self.journal.job;
         let start = Amount {
@@ -216,7 +216,7 @@ impl<B: MutantConfig> Lead<B> {
         });
     }
 
-    /// Moves the spending that running children have reported from their grants to the job's cost.
+    /// Charges the job for the spending that running children have reported, and deducts it from their grants.
     fn charge_children(&mut self) {
         if self.journal.now.0 < self.children.charged_at.0 + CHARGE_INTERVAL_MS {
             return;
@@ -257,8 +257,8 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Whether a relay task must wait, because the child has not confirmed that its caller still needs the
-    /// call. The child's next report decides.
+    /// Whether a relay task must wait until the child job confirms that the call is still needed. The child's next report
+    /// decides.
     pub(crate) fn is_unconfirmed(&self, relay: TaskId) -> bool {
         let job = &self.journal.job;
         let Some((call, parent)) = job.children.call_of(relay).zip(job.parent_of(relay)) else {

@@ -225,8 +225,8 @@ pub(crate) fn timed_waits(job: &JobState) -> impl Iterator<Item = &Wait> {
         })
 }
 
-/// Returns the earliest time at which a wait ends without any event: at its deadline, or when the lock that it wants
-/// expires.
+/// Returns the earliest time at which a waiting call ends by itself, either because its deadline passes or because the lock
+/// that it wants expires.
 pub(crate) fn next_deadline(job: &JobState) -> Option<Timestamp> {
     // A subtask with a write in doubt outlives its deadline until a person resolves the write.
     let has_doubt = job.calls.counts().in_doubt > 0;

@@ -35,7 +35,7 @@ const SUBTASKS_MAX: usize = 1024;
 
 const OVERDUE_DETAIL: &str = "its deadline has passed";
 
-/// Whether a subtask may be restarted after this failure. One deadline covers all its restarts.
+/// Whether a subtask may be restarted after this failure. False after a missed deadline, which covers all restarts together.
 pub(crate) fn is_restartable(reason: ReasonCode, detail: &str) -> bool {
     detail != OVERDUE_DETAIL && reason != ReasonCode::Cancelled
 }
@@ -211,9 +211,9 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Returns the delegations that start together with `first`: the calls that follow it, up to the first one that is
-    /// invalid, is not allowed outright by the policy, or does not fit the budget. A node with its own budget delegates
-    /// one subtask at a time, because a fraction of that budget might not cover a single call.
+    /// Returns the delegations that start together with `first`. These are the calls that follow it, stopping before any call
+    /// that is invalid, is not allowed outright by the policy, or does not fit the budget. A plan node with its own budget
+    /// delegates one subtask at a time, because a fraction of that budget might not cover a single call.
     pub(crate) fn concurrent_delegations(
         &self,
         from: AgentKey,
@@ -263,8 +263,8 @@ impl<B: MutantConfig> Lead<B> {
         allowed.collect()
     }
 
-    /// Returns a subtask's budget: four fifths of the parent's remaining budget. The parent retains at least enough to
-    /// read the conclusion and answer.
+    /// Returns a subtask's budget, which is four fifths of the delegating task's remaining budget. The delegating task keeps
+    /// at least enough to read the subtask's result and write its own answer.
     fn budget_for_subtask(&self, parent: TaskId, node: &PlanNode) -> BudgetLimits {
         let job = &self.journal.job;
         let own = job

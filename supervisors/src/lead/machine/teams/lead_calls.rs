@@ -100,8 +100,8 @@ impl<B: MutantConfig> Lead<B> {
         })
     }
 
-    /// Gives a program's repeated call the outcome that it got before the program was parked, if the task has
-    /// made other waiting calls since.
+    /// When a restarted program repeats a waiting call, gives it the outcome recorded before the task was parked. This is
+    /// needed only if the task has made other waiting calls since.
     fn adopt_outcome(&mut self, task_id: TaskId, intent: &CallIntent) {
         let job = &self.journal.job;
         let is_current = job
@@ -293,7 +293,7 @@ impl<B: MutantConfig> Lead<B> {
         });
     }
 
-    /// Times out the wait with the earliest deadline now, if nothing else can happen in the job before then.
+    /// Immediately times out the wait with the earliest deadline. Called when nothing else in the job can make progress.
     pub(crate) fn break_deadlock(&mut self) {
         let job = &self.journal.job;
         let Some(due) = next_deadline(job) else { return };

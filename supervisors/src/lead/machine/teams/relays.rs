@@ -32,7 +32,7 @@ const IDLE_MS: u64 = 1500;
 /// A child that loses more consecutive leads than this without taking a step is suspected of crashing its nodes.
 const LOST_LEADS_MAX: u32 = 3;
 
-/// Returns a relay task's caller and the caller's ancestors in the child job, each with its run.
+/// Returns the child job's task that called this relay task, then that task's ancestors. Each is paired with its run number.
 pub(crate) fn relay_callers(job: &JobState, relay: TaskId) -> impl Iterator<Item = (TaskId, u32)> {
     job.children
         .call_of(relay)
@@ -109,8 +109,8 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Ends a child's relay tasks whose callers have ended. A relay task whose write may have been sent settles that
-    /// write first.
+    /// Ends a child job's relay tasks if the tasks that called them have ended. A relay task whose write may have been sent
+    /// settles that write first.
     pub(crate) fn end_relays(&mut self, parent: TaskId, has_ended: impl Fn(&RelayedCall) -> bool) {
         for relay in self
             .journal
@@ -136,8 +136,8 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
-    /// Returns the outcomes of the calls that a child is waiting for. Without a report, returns the outcome of each
-    /// relay task's latest call.
+    /// Returns the outcomes of the relayed calls that a child job is waiting for, according to `report`. If `report` is
+    /// `None`, returns the outcome of each relay task's latest call.
     pub(crate) fn relayed_answers(&self, parent: TaskId, report: Option<&ChildReport>) -> Vec<RelayedAnswer> {
         let job = &self.journal.job;
         let relays = job.children.relays.get(&parent).into_iter().flatten();

@@ -19,8 +19,8 @@ pub(crate) struct RestartGroup<K> {
     machine: SupervisorMachine<K>,
     members: Vec<(K, ChildSlot, Incarnation)>,
     now: Duration,
-    /// Time spent in backoff. It is excluded from the restart window, or a long backoff would prevent the limit from
-    /// ever being reached.
+    /// Time spent in backoff. It is excluded from the restart window, because a long backoff would otherwise prevent the
+    /// restart limit from ever being reached.
     backoff_total: Duration,
 }
 

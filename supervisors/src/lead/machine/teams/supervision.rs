@@ -28,8 +28,8 @@ use crate::lead::machine::{Lead, LeadAction, MutantConfig};
 /// The default backoff before a member's second restart.
 const BACKOFF_MS: u64 = 1000;
 
-/// A member that fails slowly never reaches the per-window restart limit, yet each attempt costs money. Its total
-/// restarts are therefore capped at this multiple of that limit, but at no less than `TOTAL_RESTARTS_MIN`.
+/// Caps a member's total restarts at this multiple of the per-window restart limit. The cap is at least `TOTAL_RESTARTS_MIN`.
+/// It is needed because a member that fails slowly never reaches the per-window limit, yet each attempt costs money.
 const TOTAL_RESTARTS_FACTOR: u32 = 4;
 const TOTAL_RESTARTS_MIN: u32 = 20;
 
@@ -115,8 +115,8 @@ impl<B: MutantConfig> Lead<B> {
         self.supervisors.pending = faults.collect();
     }
 
-    /// Whether a failed member is waiting for its group to restart. A member with a write in flight must run instead,
-    /// to settle that write.
+    /// Whether a failed member is waiting for its group to restart. False for a member with a write in flight, because it
+    /// must keep running to settle that write.
     pub(crate) fn awaits_group(&self, member: TaskId) -> bool {
         self.supervisors
             .pending

@@ -21,7 +21,7 @@ pub struct QuestionDraft {
     pub template: String,
     /// The job's spec, which supplies the goal and parameters.
     pub spec: Arc<JobSpec>,
-    /// The outputs of the node's dependencies, by the node IDs used in their own plan.
+    /// The outputs of the node's dependencies. Keys are the node IDs as written in the plan or subplan that defines them.
     pub subjects: BTreeMap<String, QuestionSubject>,
 }
 
