@@ -30,7 +30,7 @@ use crate::step_loop::StepAction;
 /// The prefix of [`ToolCall::call`] for a step that the program runs itself. The step's key follows.
 pub const PROGRAM_STEP_PREFIX: &str = "step:";
 
-/// The prefix of [`ToolCall::call`] for a tool call to which the program gave a key. For a call without a key, it is empty.
+/// The prefix of [`ToolCall::call`] if the program gave the tool call a key. Without a key, that field is empty.
 pub const KEYED_CALL_PREFIX: &str = "key:";
 
 /// Maximum number of recorded model calls that a request is compared with, and of fruitless searches in a row. It equals

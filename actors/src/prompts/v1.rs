@@ -5,8 +5,8 @@ use anthill_bundle::roles::Roles;
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::ports::tool::{ToolOutput, WriteOutcome};
 
-/// The size at which prompt version 1 truncates the result of a read-only bundle tool. The same limit applies to results from
-/// the lead.
+/// The size at which prompt version 1 truncates the result of a read-only bundle tool. `RETURNED_BYTES_MAX` is the
+/// corresponding limit for results from the lead.
 const READ_BYTES_MAX: usize = 24 * 1024;
 pub(crate) const RETURNED_BYTES_MAX: usize = 16 * 1024;
 

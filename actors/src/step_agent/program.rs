@@ -418,7 +418,8 @@ impl AgentState {
         }
     }
 
-    /// Ends the agent so that its task runs again. This counts as a crash, unless the job is a crash test (`is_rehearsal`).
+    /// Ends the agent so that its task runs again. This counts as a crash, unless `message` is a rehearsal's
+    /// `REHEARSED_KILL`.
     fn restart_after(&mut self, message: &str) -> Result<(), ActorProcessingErr> {
         if message == REHEARSED_KILL && is_rehearsal(&self.arguments.spec) {
             return self.report_final(AgentEvent::Stopped);
