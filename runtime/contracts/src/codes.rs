@@ -180,7 +180,7 @@ codes! {
     CONVERSATION_NOT_FOUND = "AH0409", 6, "no such conversation", "check the key and the tenant, or start it with a message that has `settings`";
     /// A conversation has rejected a message.
     CONVERSATION_CLOSED = "AH0410", 1, "the conversation does not accept the message", "send it again when the cause has passed";
-    /// A chat that has no terminal to prompt on reached a paused turn.
+    /// A chat's turn has paused, and there is no terminal on which to prompt the user.
     TURN_PAUSED = "AH0411", 3, "the conversation's turn is paused", "continue the chat in a terminal with its `--key`, to approve or stop the turn and read its reply";
     /// No such actor.
     ACTOR_NOT_FOUND = "AH0412", 6, "no such running actor", "list the actors and their ids with `anthill tree --ids`";
@@ -234,7 +234,7 @@ codes! {
     VERDICT_REFUSED = "AH0607", 2, "the verdict was rejected", "see the message for which tasks accept a verdict";
     /// No such receipt.
     RECEIPT_NOT_FOUND = "AH0608", 6, "no such receipt", "use the receipt that recall returned, with an API key of the same tenant";
-    /// The node that issued a receipt is unavailable, and only it can record the outcome.
+    /// The outcome cannot be recorded, because the node that issued its receipt is unavailable.
     ISSUER_AWAY = "AH0609", 4, "the node that issued the receipt is unavailable", "try again later; `anthill node list` shows the node's state";
     /// Authentication failed.
     CALLER_UNKNOWN = "AH0701", 7, "authentication failed", "set ANTHILL_KEY to a valid API key, such as the one in `admin.key` in the daemon's data directory; to create another, run `anthill key create NAME` on the daemon's machine without `--server`";
@@ -270,7 +270,7 @@ codes! {
     SERVER_UNTRUSTED = "AH0720", 7, "the daemon's certificate is not trusted", "set SSL_CERT_FILE to the certificate of its CA, and use a host name listed in the certificate";
     /// A worker's lease has ended.
     LEASE_ENDED = "AH0721", 7, "the task's lease has ended", "stop working on the task and lease another; `anthill job why JOB` shows what became of it";
-    /// A budget does not cover a call from an SDK worker or the model endpoint.
+    /// A call from an SDK worker or the model endpoint would exceed a budget.
     BUDGET_SPENT = "AH0722", 3, "a budget does not cover the call", "lower the call's output limit, or have the budget raised; `anthill explain AH0722` says how";
     /// A rollout is not in a state that allows the request.
     ROLLOUT_STATE = "AH0723", 6, "the bundle's rollout does not allow this", "see its state with `anthill bundle rollout status`";

@@ -46,7 +46,7 @@ pub struct AgentFailure {
     pub reason: ReasonCode,
     /// A short, human-readable description.
     pub detail: String,
-    /// Whether every other task would fail in the same way, so that the job pauses instead of failing task by task.
+    /// Whether every other task would fail in the same way. If so, the job pauses instead of failing each task.
     pub concerns_job: bool,
 }
 
@@ -61,7 +61,7 @@ impl AgentFailure {
     }
 }
 
-/// Codes of failures of the host machine. Their messages may reveal local paths and other tenants' data.
+/// Error codes for problems on the host machine. Their messages may reveal local paths and other tenants' data.
 static HOST_FAILURE_CODES: [&Code; 11] = [
     &codes::DATA_CORRUPT,
     &codes::DATA_MISSING,

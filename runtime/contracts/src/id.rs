@@ -1,9 +1,8 @@
 //! Stable ids of sixteen bytes, printed with a prefix that names their kind (`job_01J...`).
 //!
-//! A job's id is made from a timestamp and a random number when the job is submitted. Every id within the job is a hash
-//! of its parent's, so a resumed or simulated run gets the same ids without storing them or using randomness. An
-//! effect's key is a [`ToolCallId`], which depends on the job, task, step and arguments, but never on the attempt or
-//! epoch.
+//! A job's id is made from a timestamp and a random number when the job is submitted. Every id within the job is a hash of
+//! its parent's id, so a resumed or simulated run gets the same ids without storing them or using randomness. An effect's
+//! key is a [`ToolCallId`], which depends on the job, task, step and arguments, but never on the attempt or epoch.
 
 use std::fmt;
 use std::str::FromStr;
@@ -139,7 +138,7 @@ id!(
     "signal"
 );
 id!(
-    /// The record of the knowledge that one of a task's agents was shown.
+    /// A receipt, which records the signals that were shown to one agent of a task.
     ReceiptId,
     "receipt"
 );
@@ -168,8 +167,8 @@ impl JobId {
         id
     }
 
-    /// The marker that follows the timestamp in the job id of a plain call, which is a model endpoint call
-    /// outside any task. The stores' indexes and SQL functions also test for it.
+    /// The bytes after the timestamp that mark a job id as a plain call (a model endpoint call outside any task). The
+    /// stores' indexes and SQL functions also test for this marker.
     const CALL_MARKER: [u8; 4] = *b"call";
 
     /// Returns this id, marked as a plain call to the model endpoint.
@@ -187,8 +186,8 @@ impl JobId {
     /// The marker in the id of a child job. The SQL function that counts job slots tests for it too.
     const CHILD_MARKER: [u8; 4] = *b"chld";
 
-    /// Returns the id of the child job for a task that has started over `times` times. It sorts before the id of any
-    /// submitted job.
+    /// Returns the id of the child job that runs a task. `times` is the number of times that the task has been reopened. The
+    /// id sorts before the id of any submitted job.
     pub fn child(task_id: TaskId, times: u32) -> Self {
         let mut bytes = derive("child", StepId::derive(task_id, times).as_bytes(), &[]);
         bytes[..2].fill(0);
@@ -252,8 +251,8 @@ impl StepId {
         Self(derive("step", task_id.as_bytes(), &[&seq.to_le_bytes()]))
     }
 
-    /// Returns the id of a step that starts while another step of the task is in flight. `seq` is the step
-    /// number at which the agent's run started, and `nth` counts such steps within that run.
+    /// Returns the id of a step that starts while another step of the same task is in flight. `seq` is the task's step
+    /// number at the time that the agent started, and `nth` counts the agent's concurrent steps since then.
     pub fn beside(task_id: TaskId, seq: u32, nth: u32) -> Self {
         Self(derive(
             "step beside",
@@ -282,17 +281,16 @@ impl ArtifactId {
 }
 
 impl SignalId {
-    /// Returns the id of the signal whose scope, polarity and canonical body are `parts`.
+    /// Derives a signal's id from `parts`, which are the signal's scope, polarity and canonical body.
     pub fn of_parts(parts: &[&[u8]]) -> Self {
         Self(derive("signal", &[0; 16], parts))
     }
 
-    /// The prefix of ids that `measure` returns. A signal's id is a hash, and has this prefix with
-    /// probability 2^-48.
+    /// The prefix of the ids that `measure` returns. A real signal id has this prefix with probability 2^-48.
     const MEASURE_PREFIX: [u8; 6] = *b"\0meas\0";
 
-    /// Returns the id under which the quantity `what`, such as token usage, is recorded for runs with this
-    /// signal. Its prefix distinguishes it from a signal's id.
+    /// Returns the id under which a measurement of the runs that used this signal is recorded. `what` names the measured
+    /// quantity, such as token usage. A prefix distinguishes the result from a real signal id.
     #[must_use]
     pub fn measure(self, what: &str) -> Self {
         let mut bytes = derive("measure", &self.0, &[what.as_bytes()]);
@@ -341,7 +339,6 @@ fn derive(kind: &str, parent: &[u8; 16], parts: &[&[u8]]) -> [u8; 16] {
     out
 }
 
-/// Reads an id from its printed form.
 struct TextVisitor<T>(std::marker::PhantomData<T>);
 
 impl<T> Default for TextVisitor<T> {
@@ -362,7 +359,6 @@ impl<T: FromStr<Err = IdError>> Visitor<'_> for TextVisitor<T> {
     }
 }
 
-/// Reads an id from its sixteen bytes.
 struct BytesVisitor;
 
 impl<'de> Visitor<'de> for BytesVisitor {

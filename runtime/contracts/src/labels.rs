@@ -29,7 +29,6 @@ pub struct Labels {
 }
 
 impl Labels {
-    /// Creates an empty set that holds up to `capacity` names.
     const fn new(capacity: usize) -> Self {
         Self {
             capacity,

@@ -1,7 +1,7 @@
-//! Encoding and decoding of stored records, which distinguishes data of a newer version from corruption.
+//! Encodes and decodes stored records. Decoding distinguishes data that a newer version wrote from corrupt data.
 //!
-//! Records written by older versions always decode. A record with an intact hash and a well-formed encoding
-//! that does not match its type must therefore come from a newer version. Callers must check the hash first.
+//! Records written by older versions always decode. If a record has an intact hash and is well-formed, but does not match
+//! its type, it must therefore come from a newer version. Callers must check the hash first.
 
 use std::fmt::Display;
 
@@ -33,8 +33,8 @@ pub fn decode<T: DeserializeOwned>(what: impl Display, bytes: &[u8]) -> Result<T
 
 /// Decodes the events of a frame, and returns whether there are trailing bytes.
 ///
-/// This function is not generic, and uses the same reader as [`decode`], so that all crates share one copy of these
-/// types' decoders.
+/// This function is not generic, and uses the same deserializer as [`decode`], so that the decoding code for events is
+/// compiled only once for all crates.
 pub fn decode_events(bytes: &[u8]) -> Result<(Vec<JobEvent>, bool), StoreError> {
     let mut decoder = rmp_serde::Deserializer::from_read_ref(bytes);
     let events = Vec::deserialize(&mut decoder)

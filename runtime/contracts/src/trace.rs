@@ -67,10 +67,8 @@ impl FromStr for TraceParent {
     }
 }
 
-/// The length of a version 0 `traceparent`, in bytes.
 const VERSION_0_BYTES: usize = 55;
 
-/// Parses exactly `count` lowercase hexadecimal digits.
 fn parse_hex(digits: &str, count: usize) -> Option<u128> {
     let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     let is_number = digits.len() == count && digits.bytes().all(is_digit);
@@ -96,20 +94,20 @@ impl From<TraceParent> for String {
 pub struct JobTrace(u128);
 
 impl JobTrace {
-    /// Joins the trace of the span that submitted the job, or else derives a new trace from the job's ID.
+    /// Joins the trace of `asked_by`, the span that submitted the job. Without one, derives a new trace from the job's ID.
     pub fn new(job_id: JobId, asked_by: Option<&TraceParent>) -> Self {
         let own = || u128::from_be_bytes(hash_prefix([b"trace", job_id.as_bytes(), &[]]));
         Self(asked_by.map_or_else(own, |parent| parent.trace_id))
     }
 
-    /// Returns the span of the job itself. `ends` is the number of times that the job has ended before, so it gets a
-    /// new span each time it resumes after ending.
+    /// Returns the span of the job itself. `ends` is the number of times that the job has ended before, so a job that is
+    /// resumed after ending gets a new span.
     pub fn job(self, job_id: JobId, ends: u32) -> TraceParent {
         self.span([b"job", job_id.as_bytes(), &ends.to_le_bytes()])
     }
 
-    /// Returns the span of a task that has been started over `times` times. All attempts share the span, so a restarted
-    /// program receives the same one as before.
+    /// Returns the span of a task. `times` is the number of times that the task has been reopened. All attempts share the
+    /// span, so a restarted program receives the same one as before.
     pub fn task(self, task_id: TaskId, times: u32) -> TraceParent {
         self.span([b"task", task_id.as_bytes(), &times.to_le_bytes()])
     }

@@ -32,7 +32,7 @@ pub struct ArtifactVersion {
     pub model: String,
     /// Whether it was derived from external content.
     pub trust: ContentTrust,
-    /// The proposed change, for a proposal and for the version that resulted from one.
+    /// The proposed change. Set if this version is a proposal, or was created by accepting one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub change: Option<Box<ProposedChange>>,
 }
@@ -116,17 +116,16 @@ pub struct Review {
     /// Violations found; empty if the version was accepted.
     #[serde(alias = "findings")]
     pub violations: Vec<Violation>,
-    /// Score in thousandths, as measured by the critic: the fraction of verified claims times their coverage of the
-    /// expected content. Null if there was nothing to measure: a report with no findings and no known answers.
+    /// The critic's score in thousandths: the fraction of claims that were verified, multiplied by their coverage of the
+    /// expected content. Null if there was nothing to measure, as for a report with no findings and no known answers.
     pub score_milli: Option<u32>,
-    /// For a proposal: digest of the version that it was merged with or conflicted with. The next proposal is based on it.
+    /// For a proposal: digest of the version with which the merge was attempted. The next proposal is based on that version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub merged_with: Option<Digest>,
 }
 
 impl Review {
-    /// Returns the artifact id used for the review that passes a person's objections from the forked job to
-    /// the fork's task.
+    /// Returns the artifact id of a fork's inherited review, which carries a person's objections over from the original job.
     pub fn inherited_id(task_id: TaskId) -> ArtifactId {
         ArtifactId::derive(task_id, "inherited objections")
     }

@@ -1,8 +1,8 @@
 //! Blockers: conditions that pause a job with the reason `held`. A daemon resumes the job automatically once the
 //! condition changes.
 //!
-//! A blocker is journaled as structured data, so that the next daemon can check whether the job would be blocked again,
-//! and users can be shown what would unblock it. This avoids comparing the text of the job's pause message.
+//! A blocker is journaled as structured data, so that nothing has to compare the text of the pause message. The next daemon
+//! uses the data to check whether the job is still blocked, and users are shown what would unblock it.
 
 use std::fmt;
 
@@ -51,8 +51,8 @@ impl Blocker {
     /// The phrase that marks a [`Self::Other`] message as caused by draft mode.
     pub const DRAFT_MODE: &str = "is in draft mode";
 
-    /// The phrase that marks a [`Self::Other`] message as a conflict with another job that writes the rows of
-    /// the same table. In the message, it follows that job's id.
+    /// The phrase that marks a [`Self::Other`] message as a table conflict, in which another job writes the rows of the same
+    /// table. The message has that job's id just before the phrase.
     pub const TABLE_CONFLICT: &str = "shares this job's writes for the same table";
 
     /// Returns the id of the conflicting job, if this job is blocked by another job that writes the rows of

@@ -27,7 +27,7 @@ pub enum Dimension {
     SearchSteps,
     /// Recorded steps: model responses and tool results.
     Steps,
-    /// Wall time of the job, in milliseconds, summed over its runs.
+    /// Wall time of the job in milliseconds, summed over all periods in which it was running.
     Wall,
     /// Agents started: one per attempt of a task that calls a model.
     Agents,
@@ -191,9 +191,8 @@ impl Amount {
         }
     }
 
-    /// Reduces a model call's reserved output tokens and cost, but not below `floor`, until they fit the
-    /// remaining budget that `left` returns. If even `floor` does not fit, the result has the tokens and cost
-    /// of `floor`.
+    /// Reduces a model call's reserved output tokens and cost until they fit the remaining budget, which `left` returns.
+    /// Never reduces them below `floor`, even if `floor` itself does not fit.
     ///
     /// The cost is interpolated and rounded up, so it remains an upper bound for the lowered output limit.
     #[must_use]

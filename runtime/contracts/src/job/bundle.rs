@@ -135,8 +135,8 @@ impl Bundle {
         }
     }
 
-    /// Whether the plan is used as a subplan, or is the plan of a team member other than the team's lead. Such a plan
-    /// may not make sense on its own.
+    /// Whether the plan is only a building block, which may not make sense on its own. This is true of a plan that is used
+    /// as a subplan, and of the plan of a team member other than the team's top role (see `lead`).
     pub fn is_part(&self, plan: &str) -> bool {
         let mut nodes = self.plans.values().flat_map(Plan::iter);
         let default = self.usual_plan.one.as_str();
@@ -179,7 +179,8 @@ impl Bundle {
         }
     }
 
-    /// Returns the team's lead: the only role that delegates to others and that no other role delegates to.
+    /// Returns the team's top role, which delegates to other roles and is not delegated to by any. Returns `None` unless
+    /// there is exactly one such role.
     pub fn lead(&self) -> Option<&str> {
         let names = || self.roles.keys().map(String::as_str);
         let others = |name| {
@@ -308,8 +309,8 @@ pub struct RoleSpec {
     /// Template for the scope (the kind of task) under which learned signals are stored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<String>,
-    /// Strategies whose best value is learned from check results. Each names either a contract whose `enum`
-    /// lists the values, or an action schema that the role's composer implements.
+    /// The strategies for which the best value is learned from check results. Each entry names either a contract whose
+    /// `enum` lists the values, or a kind of action that the role's composer implements.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub strategies: Vec<String>,
     /// Whether the role's output is a [change](crate::job::artifact::ProposedChange) to another role's artifact.
@@ -367,8 +368,8 @@ impl RoleSpec {
         matches!(self.run, RoleRunner::Tool(_))
     }
 
-    /// Returns the common scope of all the role's tasks: the literal prefix of the `scope` template, or `work/NAME`
-    /// without a template. Returns `None` if the template does not start with a valid scope.
+    /// Returns the scope that all tasks of the role share. This is the literal prefix of the `scope` template, or
+    /// `work/NAME` if there is no template. Returns `None` if the template does not start with a valid scope.
     pub fn base_scope(&self, name: &str) -> Option<ScopePath> {
         match &self.scope {
             None => format!("work/{name}").parse().ok(),
@@ -405,8 +406,7 @@ pub enum RoleRunner {
     Native(String),
     /// An external program that speaks the [protocol](crate::job::protocol).
     Program(Program),
-    /// A single tool call, whose result is the output. `tool` nodes use such a role, named by
-    /// `tool_role_name`.
+    /// A single tool call, whose result is the output. Used by the roles of `tool` nodes (see `tool_role_name`).
     Tool(String),
     /// An SDK worker: a separate process that leases the task from a daemon and speaks the same protocol as a program.
     Worker(WorkerRun),
@@ -465,7 +465,7 @@ impl RoleInput {
 pub enum CheckSpec {
     /// Native Rust code, registered under this name.
     Native(String),
-    /// A review by a model in this role, which can only reject work. It runs only if the job enables model reviews.
+    /// A model review by the named role. It can only reject work, and runs only if the job enables model reviews.
     Opinion(String),
     /// A program that reads the work as JSON. Exit code 0 accepts the work, 1 rejects it with the violations printed as
     /// output, and any other code means that the check itself failed.

@@ -39,8 +39,8 @@ pub fn normalized_digest(arguments: &Value) -> Digest {
     arguments_blob(&normalized(arguments)).digest()
 }
 
-/// Returns the deduplication key of a write that must happen only once per value of the arguments in `names`. `7` and
-/// `"7"` count as the same value.
+/// Returns the deduplication key of a write that must happen only once. Calls have the same key if their values for the
+/// arguments in `names` are equal. `7` and `"7"` count as equal.
 pub fn deduplication_key(tool: &str, names: &[String], arguments: &Value) -> Digest {
     let values = names.iter().map(|name| match normalized(&arguments[name]) {
         Value::String(text) => text,
@@ -209,10 +209,10 @@ pub struct CallDecision {
     pub approval: Option<ApprovalTerms>,
     /// The call that this one compensates, if any.
     pub undoes: Option<ToolCallId>,
-    /// Digest of a write's arguments with their numbers normalized, if that differs from `arguments`.
+    /// For a write: digest of the arguments after normalizing their numbers. Set only if it differs from `arguments`.
     #[serde(default)]
     pub normalized: Option<Digest>,
-    /// Digest of the arguments that identify a write which must happen only once.
+    /// The deduplication key of a write that must happen only once: a digest of its identifying arguments.
     #[serde(default)]
     pub once: Option<Digest>,
 }
@@ -226,7 +226,7 @@ pub struct ApprovalTerms {
     pub quorum: u32,
     /// The callers who may approve; if empty, every approver of the tenant may.
     pub approvers: Vec<String>,
-    /// Time after which the call can be neither approved nor sent for the first time.
+    /// The expiry time. After it, the call can no longer be approved, and is not sent unless it was sent before.
     pub expires_at: Timestamp,
 }
 
@@ -254,7 +254,7 @@ pub enum ApprovalVerdict {
     Deny(String),
 }
 
-/// A person's finding on an effect in doubt.
+/// A person's conclusion about whether a write that is in doubt took effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "Finding")]

@@ -1,9 +1,9 @@
 //! Lists of texts, stored as chains of blobs in which each blob refers to its predecessor.
 //!
-//! Lists with a common prefix share their first links. The model endpoint calls of one conversation therefore
-//! store its history only once, although each call is a separate job. A writer always supplies all links, so
-//! it needs no lookup and cannot race with garbage collection. A flat list of digests per request is not
-//! used, because storage would still grow quadratically with the number of calls.
+//! Lists with a common prefix share their first links. A conversation's history is therefore stored only once, although each
+//! of its model endpoint calls is a separate job. Storing a list always writes all of its links, so it needs no lookup and
+//! cannot race with garbage collection. A flat list of digests per request is not used, because storage would still grow
+//! quadratically with the number of calls.
 
 use std::borrow::Cow;
 
@@ -20,7 +20,7 @@ const LINK_BYTES_MIN: usize = 4096;
 pub struct ChainLink<'a> {
     /// Digest of the previous link.
     pub after: Option<Digest>,
-    /// Part of the link's content, so that different tenants never share a link.
+    /// The tenant. It is hashed with the rest of the link, so that different tenants never share a link.
     pub tenant: Cow<'a, TenantId>,
     pub texts: Cow<'a, [String]>,
 }

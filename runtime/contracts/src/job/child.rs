@@ -1,8 +1,8 @@
 //! Child jobs: tasks that run under their own lead and journal, on any node.
 //!
-//! A child calls models, reads and delegates by itself. Calls that need a total order across the job tree, such as
-//! writes and locks, are forwarded to the parent, which makes them in a relay task. The tree therefore has one effect
-//! ledger, and an orphaned child cannot cause effects.
+//! A child makes its own model calls, read-only tool calls and delegations. Calls that need a total order across the job
+//! tree, such as writes and locks, are forwarded to the parent, which makes them in a relay task. The tree therefore has one
+//! effect ledger, and an orphaned child cannot cause effects.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,17 +35,17 @@ pub struct Child {
     pub job_id: JobId,
     /// The child's state.
     pub phase: ChildPhase,
-    /// Sequence number of the last frame of the child's latest finished run.
+    /// Sequence number of the last frame in the child's journal when the child last paused or ended.
     pub seq: u64,
-    /// Name of the node that hosted the child's latest run.
+    /// Name of the node on which the child last ran.
     pub node: String,
     /// The usage that the parent has charged so far.
     pub usage: ChildUsage,
 }
 
 impl Child {
-    /// Returns the ids under which the parent's budget ledger reserves the budget granted to the child. No
-    /// real task has these ids, so the reservation is released only when the child's run ends.
+    /// Returns the ids under which the parent's budget ledger reserves the child's budget. No real task has these ids, so
+    /// the reservation is released only when the child pauses or ends.
     pub fn reservation(&self) -> (TaskId, StepId) {
         let holder = TaskId::from_bytes(*self.job_id.as_bytes());
         (holder, StepId::derive(holder, 0))
@@ -58,7 +58,7 @@ impl Child {
 pub enum ChildPhase {
     /// The child may spend this much of its parent's budget before it pauses or ends.
     Running(Amount),
-    /// The child holds no budget. If relay tasks are listed, it resumes when one of them has made its call.
+    /// The child is paused and holds no budget. If relay tasks are listed, it resumes once one of them has made its call.
     Paused(Vec<TaskId>),
     /// The child has ended.
     Ended,
@@ -87,7 +87,7 @@ pub struct ChildUsage {
 pub struct RelayedCall {
     /// The calling task, in the child.
     pub caller: TaskId,
-    /// The first step of the caller's current run. Each run has its own relay task.
+    /// The first step number of the caller's current run (one round of one attempt). Each run has its own relay task.
     pub run: u32,
     /// The caller's role.
     pub role: String,
@@ -106,6 +106,7 @@ pub struct RelayedCall {
     pub above: Vec<(TaskId, u32)>,
     /// The time at which the caller is cancelled, if it or an ancestor has a deadline.
     pub until: Option<Timestamp>,
-    /// Whether the model response that requested the call was replayed from the record of a forked job.
+    /// Whether, in a fork, the call must get exactly the outcome that it had in the original job. This is the case if the
+    /// caller is not a model, or if the model's response was replayed or cached.
     pub is_served: bool,
 }

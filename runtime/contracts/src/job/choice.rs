@@ -1,4 +1,4 @@
-//! Choices made at submission from measured outcomes: the job's shape, the form of a debate, and roles.
+//! Choices that are made at submission, based on measured outcomes: the job's shape, the form of a debate, or a node's role.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,11 +9,11 @@ use crate::job::spec::JobSpec;
 use crate::knowledge::signal::{Arm, BundleClass, Exposure, Polarity, Receipt, SelectionReason, SignalBody};
 use crate::ports::clock::Timestamp;
 
-/// The `shape` value that lets the advisor choose, unless the bundle has a plan with this name.
+/// The `shape` value that selects a shape from measured outcomes. A bundle's plan with this name takes precedence.
 pub const ADVISED: &str = "advised";
 
-/// The action schema used in the receipt of a choice; the action's argument is the option's name. No bundle
-/// can define a schema with this name.
+/// The `schema` of the action signal that represents a choice in its receipt. The signal's `args` are the name of the chosen
+/// option. No bundle can define a schema with this name.
 const SCHEMA: &str = "#choice";
 
 /// A choice among options.
@@ -22,7 +22,7 @@ const SCHEMA: &str = "#choice";
 pub struct SubmissionChoice {
     /// The subject of the choice.
     pub subject: ChoiceSubject,
-    /// The node that it applies to; null for the job's shape.
+    /// The plan node that the choice applies to; null if the subject is the job's shape.
     pub node: Option<String>,
     /// The kind of task under which outcomes are measured; null if the job uses no knowledge.
     pub scope: Option<ScopePath>,
@@ -43,7 +43,7 @@ pub enum ChoiceSubject {
     Shape,
     /// The form of a debate.
     Form,
-    /// The role of a node with `needs`.
+    /// The role for a plan node that specifies `needs` instead of a role.
     Role,
 }
 
@@ -90,8 +90,7 @@ impl SubmissionChoice {
         ReceiptId::derive(TaskId::planning(job_id), &format!("choice {position}"))
     }
 
-    /// Returns the receipt under which the choice's outcome is reported, or `None` if the choice has no scope and so is
-    /// not measured.
+    /// Returns the receipt used to report the choice's outcome. `None` if the choice has no scope, and so is not measured.
     pub fn receipt(&self, job_id: JobId, spec: &JobSpec, position: usize) -> Option<Receipt> {
         let exposure = Exposure {
             signal: option_signal_id(&self.taken),

@@ -1,7 +1,7 @@
 //! Comparison of two jobs: their inputs, execution and results.
 //!
-//! Numeric values are in the two job rows. Differences are described as text, aspect by aspect, so that they all fit in
-//! one table. Equal aspects are only listed by name.
+//! Numeric values are in the `JobRow` of each job. Differences are described as text, aspect by aspect, so that they all fit
+//! in one table. Equal aspects are only listed by name.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -19,8 +19,8 @@ pub const REMIND: &str = "remind";
 pub const SEND_MESSAGE: &str = "send_message";
 /// The tools that are only available in a conversation turn.
 pub const CONVERSATION_TOOLS: [&str; 3] = [REMEMBER, REMIND, SEND_MESSAGE];
-/// The result that every conversation tool returns. It also distinguishes their calls from calls of
-/// bundle-defined tools with the same names.
+/// The result that every conversation tool returns. It is also used to tell these tools apart from bundle-defined tools that
+/// have the same names.
 pub const DEFERRED: &str = "Queued for the end of this turn. The next turn shows the outcome.";
 
 /// A conversation at the start of a turn. The new message is the job's goal.
@@ -59,7 +59,7 @@ pub struct SteeringMessage {
     pub text: String,
 }
 
-/// Conversation-specific details of a step of the agent that writes a turn's reply.
+/// Conversation-specific details of a step. They apply to the agent that writes a turn's reply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TurnStep {
@@ -83,8 +83,7 @@ pub struct ChatMessage {
     pub content: String,
 }
 
-/// Formats text that accompanied tool calls as a preface to the reply: trimmed and, unless empty, followed by a blank
-/// line.
+/// Formats the text that accompanied tool calls as a preface to the reply. Trims it, and appends a blank line unless empty.
 pub fn format_preface(text: &str) -> String {
     match text.trim() {
         "" => String::new(),

@@ -6,7 +6,7 @@ use crate::digest::Digest;
 use crate::job::document::{Encoding, SkipReason, SkippedFile};
 use crate::ports::sources::{Document, DocumentListing};
 
-/// Which of a job's documents were read, for tasks that build on the output of the tasks that read them.
+/// Records which of a job's documents were read. It is passed to tasks that build on the output of the reading tasks.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Coverage {
     /// All of the job's input files.

@@ -31,7 +31,7 @@ pub struct Passage {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Structure {
-    /// The headings that enclose the nearest one, outermost first.
+    /// The ancestors of the passage's nearest heading, outermost first.
     pub outline: Vec<String>,
     /// Whether the passage is a block of code.
     pub is_code: bool,
@@ -271,7 +271,7 @@ pub enum SkipReason {
     Changed,
     /// No response for the file passed the checks.
     Unanswered,
-    /// The agent, which chooses its own files, did not open it.
+    /// The agent chose which files to open, and did not open this one.
     NotOpened,
     /// The file is output of anthill.
     OwnOutput,
@@ -342,7 +342,8 @@ impl SkipReason {
 /// A range of bytes of one source file with known content.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DocumentSlice {
-    /// Slash-separated path relative to its input; prefixed with the input's name if the job has several.
+    /// Slash-separated path relative to the job input that contains the file. With several inputs, it starts with the
+    /// input's name.
     pub path: String,
     /// Hash of the whole file when it was listed.
     pub digest: Digest,

@@ -82,7 +82,7 @@ pub enum JobEvent {
     BudgetReserved {
         /// The task.
         task_id: TaskId,
-        /// The step, which keeps the reservation across attempts and leads.
+        /// The step. Its reservation survives new attempts and changes of lead.
         step_id: StepId,
         /// The reserved amount.
         amount: Amount,
@@ -146,8 +146,8 @@ pub enum JobEvent {
         attempt: u32,
         /// Description of the failure, truncated.
         detail: String,
-        /// Reason the attempt stalled: the next attempt discards its steps and is given `detail`. Absent after a crash: the
-        /// next attempt resumes from the recorded steps.
+        /// The reason the attempt stalled. The next attempt then discards the recorded steps and is shown `detail`. Absent
+        /// after a crash, in which case the next attempt resumes from the recorded steps.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         reason: Option<ReasonCode>,
     },
@@ -173,7 +173,7 @@ pub enum JobEvent {
         reason: ReasonCode,
         /// Digest of the partial result, if any.
         partial: Option<Digest>,
-        /// Wall time of this run in milliseconds, charged to the budget.
+        /// Wall time since the job last started or resumed, in milliseconds. It is charged to the budget.
         wall_ms: u64,
         /// Human-readable detail, truncated.
         detail: String,
@@ -192,7 +192,7 @@ pub enum JobEvent {
     JobSucceeded {
         /// Digest of the result.
         output: Option<Digest>,
-        /// Wall time of this run in milliseconds.
+        /// Wall time since the job last started or resumed, in milliseconds.
         wall_ms: u64,
     },
     /// The job failed.
@@ -201,12 +201,12 @@ pub enum JobEvent {
         reason: ReasonCode,
         /// Human-readable detail, truncated.
         detail: String,
-        /// Wall time of this run in milliseconds.
+        /// Wall time since the job last started or resumed, in milliseconds.
         wall_ms: u64,
     },
     /// The job was cancelled.
     JobCancelled {
-        /// Wall time of this run in milliseconds.
+        /// Wall time since the job last started or resumed, in milliseconds.
         wall_ms: u64,
     },
     /// Signals were selected for an agent that is about to start.
@@ -216,15 +216,15 @@ pub enum JobEvent {
         /// The signals shown and the agent that they are shown to.
         receipt: Box<Receipt>,
     },
-    /// A task proposed lessons. When its agent posts a version, the event lists all of them; when the task
-    /// ends, only those consistent with the verdict. The latest event replaces earlier ones.
+    /// A task proposed lessons. The event that is recorded when the agent posts a version lists all of them. The event at
+    /// the end of the task lists only those that are consistent with the verdict. The latest event replaces earlier ones.
     SignalsProposed {
         /// The task.
         task_id: TaskId,
         /// The lessons.
         proposals: Vec<Proposal>,
     },
-    /// The knowledge service recorded the outcome of a receipt's run.
+    /// The knowledge service recorded the outcome of the agent run for which a receipt was issued.
     SignalCredited {
         /// The task.
         task_id: TaskId,
@@ -251,7 +251,7 @@ pub enum JobEvent {
         /// The task's new item, if its document was listed again.
         item: Option<Arc<MapItem>>,
     },
-    /// The item list of a map grew because a document has more parts after being listed again.
+    /// Items were appended to a map, because a document was listed again and now splits into more parts.
     NodeGrown {
         /// The map node.
         node: String,
@@ -270,7 +270,7 @@ pub enum JobEvent {
         /// Human-readable reason.
         detail: String,
     },
-    /// The plan changed: after a failure, or to add or cancel rounds, attempts, statements and subtasks.
+    /// The plan changed, either after a failure or to add or cancel rounds, attempts, debate statements or subtasks.
     PlanPatched {
         /// New plan version; the first plan is version 1.
         version: u32,
@@ -325,8 +325,8 @@ pub enum JobEvent {
         /// The amount that was reserved for the model call.
         cost: Amount,
     },
-    /// A step's request was sent to the model. Its reservation may be spent from this point; until then the request was
-    /// queued.
+    /// A step's request left the queue and was sent to the model. From this point, the step's reservation may have been
+    /// spent.
     StepAsked {
         /// The task.
         task_id: TaskId,
@@ -340,8 +340,8 @@ pub enum JobEvent {
         /// Name of the work, as used by the job's agents.
         name: String,
     },
-    /// A worker started with a model chosen from its list, and no receipt records the choice, because the job
-    /// uses no knowledge or the knowledge service did not respond.
+    /// A model was chosen for a worker agent from its list of models. This event is used only if no receipt records the
+    /// choice, because the job uses no knowledge or the knowledge service did not respond.
     ModelChosen {
         /// The task.
         task_id: TaskId,
@@ -439,11 +439,11 @@ pub enum JobEvent {
     },
     /// A task changed its copy of the workspace, a task's changes were merged, or the patch was created.
     WorkspaceChanged {
-        /// The version; its owner and name indicate which of these happened.
+        /// The new artifact version. Its owner and name indicate which of the three cases applies.
         version: Arc<ArtifactVersion>,
     },
-    /// A task's copy of the workspace was reset to a later state. The task's own changes are then recorded
-    /// again as one version.
+    /// A task's copy of the workspace was rebased onto a later state. The task's own changes are then recorded again as one
+    /// version.
     WorkspaceRebased {
         /// The task.
         task_id: TaskId,
@@ -486,8 +486,7 @@ pub enum JobEvent {
         /// The diff from the previous version.
         splice: Box<Splice>,
     },
-    /// A child job changed state: its run was granted a budget, was placed on a node, or ended and was
-    /// charged.
+    /// A child job changed state: it was granted a budget, was assigned to a node, or stopped running and was charged.
     ChildChanged {
         /// The task that the child works on.
         task_id: TaskId,
@@ -558,13 +557,12 @@ pub struct Reuse {
 }
 
 impl PromptVersion {
-    /// Returns the event that records this version. The first version has no event, so that older nodes can run its
-    /// jobs.
+    /// Returns the event that records this version. `V1` has no event, so that older nodes can run the jobs that use it.
     pub fn to_event(self) -> Option<JobEvent> {
         (self != Self::V1).then_some(JobEvent::PromptsSelected { version: self })
     }
 
-    /// Returns the version recorded in the events of a job's first frame, or the first version if they record none.
+    /// Finds the prompt version in `events`, which are those of a job's first frame. Defaults to `V1`.
     pub fn from_events(events: &[JobEvent]) -> Self {
         let recorded = events.iter().find_map(|event| match event {
             JobEvent::PromptsSelected { version } => Some(*version),
@@ -673,8 +671,8 @@ impl JobEvent {
         }
     }
 
-    /// Whether this event submits a job with a workspace copy or a table. Unlike a bundle, these count toward the job's
-    /// size.
+    /// Whether this event submits a job with a workspace copy or a table. Both count toward the job's size; a bundle does
+    /// not.
     pub fn brings_workspace(&self) -> bool {
         matches!(self, Self::JobSubmitted { spec } if spec.workspace.is_some() || spec.rows.is_some())
     }

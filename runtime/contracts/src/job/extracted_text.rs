@@ -13,13 +13,13 @@ pub const CONTRACT: &str = "extracted_text";
 /// The subdirectory of the output directory that holds exported texts.
 pub const FOLDER: &str = "extracted";
 
-/// Maximum number of bytes of a document's file name that are used in the name of its exported text.
+/// Maximum length, in bytes, of the document name within an exported text's file name.
 const STEM_BYTES_MAX: usize = 100;
 
 /// Number of hexadecimal digits of the digest in an exported text's file name.
 const HASH_DIGITS: usize = 12;
 
-/// The location of a quotation in its document, in addition to its byte range.
+/// Details of where a quotation is in its document, which supplement its byte range.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Provenance {
     /// The part of the original, such as `page 3`, `pages 3-4`, `slide 2` or `Prices!B3:D3`.
@@ -105,8 +105,8 @@ pub fn next_version(job_id: JobId, path: &str, text: &Blob, previous: Option<Sto
     }
 }
 
-/// Returns the owner id of extracted texts. No task has this id, so a text is never a task's output or on the
-/// blackboard.
+/// Returns the placeholder task id that owns extracted texts. No real task has this id, so an extracted text is never a
+/// task's output and never on the blackboard.
 fn owner(job_id: JobId) -> TaskId {
     TaskId::derive(job_id, "#inputs", None)
 }

@@ -8,15 +8,14 @@ use crate::job::call::CallCounts;
 use crate::job::protocol::without_exception;
 use crate::job::status::JobStatus;
 
-/// Maximum length of a failure message, in characters.
 const MESSAGE_CHARS_MAX: usize = 300;
 
 /// The failures within a job, excluding work that was redone at a person's request.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Trouble")]
 pub struct FailureSummary {
-    /// Number of failed tasks, including subtasks. The attempts, statements and judges of a node with `width` or
-    /// `debate` are not counted.
+    /// Number of failed tasks, including subtasks. Does not count the attempts, debate statements and judges within a plan
+    /// node that has `width` or `debate`.
     pub failed_tasks: u64,
     /// The first five failed tasks.
     pub tasks: Vec<FailedTask>,

@@ -33,7 +33,7 @@ pub struct Forecast {
     pub unpriced: Vec<ModelName>,
     /// The limits at which the job pauses.
     pub budget: BudgetLimits,
-    /// The choices that would be made now: the job's shape, forms of debate, and roles.
+    /// The choices of job shape, debate form and role that would be made if the job were submitted now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub choices: Vec<SubmissionChoice>,
 }
@@ -53,7 +53,7 @@ pub struct NodeCost {
     pub tasks_guessed: bool,
     /// Typical cost; one step is one model call.
     pub usual: Amount,
-    /// Maximum cost, provided the documents do not change; null if only the job's budget limits it, because a program makes
-    /// its own calls or the length of the list is unknown.
+    /// Maximum cost, provided that the documents do not change. Null if only the job's budget limits the cost, which is the
+    /// case if a program makes its own calls or the length of the node's list is unknown.
     pub most: Option<Amount>,
 }

@@ -109,8 +109,8 @@ impl Plan {
 
 /// Removes `tool` nodes and their fields from the JSON Schema of a [`Plan`].
 ///
-/// A model is shown the resulting schema if the job has no tools to call. Tool arguments are free-form
-/// objects, and no provider can enforce a schema that contains those.
+/// A model is shown the resulting schema if the job has no tools to call. The fields are removed because tool arguments are
+/// free-form objects, and no provider can enforce a schema that contains such objects.
 pub fn omit_tool_nodes(schema: &mut Value) {
     omit_node_kind(schema, NodeKind::Tool, &["tool", "given", "take"]);
 }
@@ -548,7 +548,7 @@ impl PlanNode {
         matches!(self.part.as_deref(), Some(NodePurpose::Relay { .. }))
     }
 
-    /// Whether the node is an attempt, a debate statement or the judge of the node `owner`.
+    /// Whether this is an attempt, debate statement or judge that belongs to the plan node named `owner`.
     pub fn is_member_of(&self, owner: &str) -> bool {
         self.part.is_some() && self.parent().is_none() && self.within.as_deref() == Some(owner)
     }
@@ -586,8 +586,8 @@ impl PlanNode {
         self.has_agent() || matches!(self.kind, NodeKind::Subplan | NodeKind::Ask)
     }
 
-    /// Whether this node's agent receives the output of its dependency `maker`. This is false if `maker` has
-    /// no output, is listed in `after`, or is the `ask` node that the `when` condition tests.
+    /// Whether this node's agent receives the output of its dependency `maker`. False if `maker` has no output, if this node
+    /// lists it in `after`, or if `maker` is an `ask` node that this node's `when` condition tests.
     pub fn receives_output_of(&self, maker: &Self) -> bool {
         let decides =
             maker.kind == NodeKind::Ask && self.when.as_ref().is_some_and(|when| when.of == maker.id);
@@ -599,7 +599,7 @@ impl PlanNode {
         matches!(self.kind, NodeKind::List) && self.over.is_none() && self.items.is_empty()
     }
 
-    /// Whether an agent runs the node's tasks, so that each attempt counts as an agent.
+    /// Whether an agent runs the node's tasks. If so, each attempt counts against the budget's limit on agents.
     pub const fn has_agent(&self) -> bool {
         // A `tool` node's role is derived from its tool, and may not be set yet.
         self.role.is_some() || self.needs.is_some() || matches!(self.kind, NodeKind::Tool)
@@ -660,7 +660,7 @@ pub struct MapItem {
     /// For a document: its format.
     #[serde(default)]
     pub kind: Option<DocumentKind>,
-    /// For an element of an array in a node's output: the element, if the label does not contain all of it.
+    /// The full value of an item that comes from an array in a node's output. Omitted if the label contains all of it.
     #[serde(default)]
     pub value: Option<Value>,
 }
@@ -702,8 +702,8 @@ impl MapItem {
         }
     }
 
-    /// Returns the name used to match this item with items of other lists: the label, truncated like that of an array
-    /// element.
+    /// Returns the name used to match this item with items of other lists: its label, truncated to `LABEL_CHARS_MAX`
+    /// characters.
     pub fn name(&self) -> &str {
         let mut places = self.label.char_indices();
         let end = places

@@ -15,8 +15,8 @@ pub enum PromptVersion {
     /// The original version, which applies to journals that record no version.
     #[default]
     V1,
-    /// Adds a description of the answer's fields, paging of tool results, and checks for tool calls written
-    /// as text and for missing quotations.
+    /// Adds a description of the answer's fields, and paging of tool results. Also adds two checks: one for tool calls that
+    /// are written as text, and one for missing quotations.
     V2,
 }
 
@@ -38,7 +38,8 @@ pub enum TaskWarning {
     ResultUnread,
     /// Results or turns that the model had seen were left out of its later prompts.
     ContextShortened,
-    /// anthill refused a request of the task's program for this reason, and the program may have ignored the error.
+    /// anthill refused a request from the task's program, which may have ignored the error. Holds the reason for the
+    /// refusal.
     CallRefused(String),
 }
 

@@ -127,8 +127,8 @@ pub enum ProgramMessage {
     Ask(Box<AskRequest>),
     /// Calls a tool; the runtime responds with `result`.
     Tool(ToolCallRequest),
-    /// Announces a step that the program executes itself; the runtime responds with `run`, or with `result` if it must
-    /// not run.
+    /// Announces a step that the program executes itself. The runtime responds with `run` if the step may run, and with
+    /// `result` otherwise.
     Step(ProgramStep),
     /// Reports the outcome of such a step; the runtime responds with `result` once the outcome is durable.
     Done(StepOutcome),
@@ -141,12 +141,12 @@ pub enum ProgramMessage {
     Finish(Value),
     /// Fails without a result.
     Fail(ProgramFailure),
-    /// Continues a run whose lease has expired, instead of replaying it. The runtime responds with `rejected`
-    /// if any of the run's requests was not recorded.
+    /// Continues the program's work after its lease has expired, instead of replaying it. The runtime responds with
+    /// `rejected` if any of the program's earlier requests was not recorded.
     Resume(AnsweredRequests),
 }
 
-/// The requests of a run that were answered under earlier leases.
+/// The requests for which a program received responses under earlier leases of its task.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct AnsweredRequests {
@@ -195,7 +195,7 @@ pub struct AskRequest {
     /// Fields that are sent to the provider unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub passed: Option<Box<PassedFields>>,
-    /// The ids of the open steps that enclose this call, outermost first, each followed by `/`.
+    /// The ids of the unfinished steps that enclose this call, outermost first, each followed by `/`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub within: String,
     /// The raw request of a model endpoint client. It replaces all fields except the output limit, `lessons` and
@@ -206,8 +206,8 @@ pub struct AskRequest {
 }
 
 impl ProgramMessage {
-    /// Returns the path that lists the open steps enclosing this request: its `within` or `key`. Empty for other
-    /// messages.
+    /// Returns the ids of the unfinished steps that enclose this request, as a path. This is the `within` of a model call,
+    /// the `key` of a tool call or step, and empty for other messages.
     pub fn path(&self) -> &str {
         match self {
             Self::Ask(question) => &question.within,
@@ -350,8 +350,8 @@ pub struct ProgramStep {
     /// Whether a write may run again with the same `id` when its outcome is unknown.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub idempotent: bool,
-    /// The `id` of a `run` message received for this step under an earlier lease. The program then reports
-    /// the outcome of that run instead of repeating it.
+    /// Set if the program already started this step under an earlier lease: the `id` of the `run` message that it received.
+    /// The program then reports the step's outcome instead of executing it again.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub started: String,
 }
@@ -433,8 +433,8 @@ pub enum RuntimeMessage {
         id: String,
         /// The arguments to use, which an approver may have edited.
         args: Value,
-        /// Whether the runtime handles only `progress`, `fail` and requests nested in this step until it
-        /// receives the step's `done`.
+        /// Whether the step blocks other requests. If so, until the step's `done` arrives, the runtime handles only
+        /// `progress`, `fail` and requests that are nested in this step.
         exclusive: bool,
     },
     /// The result of a tool call.

@@ -10,12 +10,12 @@ use crate::job::child::ParentTask;
 /// The origin of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Provenance {
-    /// The bundle's version: `NAME@NUMBER` if it was pushed, or the name under which a candidate is listed.
+    /// The bundle's version: `NAME@NUMBER` for a pushed bundle, or the configured name of a rollout's candidate.
     pub version: Option<String>,
     /// The key under which knowledge learned from this job is recorded. Rolling the bundle version back
     /// withdraws everything under this key.
     pub teaches_as: Option<Digest>,
-    /// The job's part in a rollout.
+    /// The rollout that the job takes part in, if any.
     pub trial: Option<Trial>,
     /// The job that this one was forked from.
     pub fork: Option<ForkPoint>,
@@ -24,7 +24,7 @@ pub struct Provenance {
     pub parent: Option<ParentTask>,
 }
 
-/// A job's part in a rollout.
+/// A job's participation in a rollout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Trial {
     /// The rollout.
@@ -40,7 +40,7 @@ pub struct Trial {
 pub struct ForkPoint {
     /// The job whose recorded steps the fork replays.
     pub parent: JobId,
-    /// A task of the parent that always runs live, along with everything that depends on it.
+    /// A task of the parent job that is run again instead of replayed, as is everything that depends on it.
     pub at: Option<TaskId>,
 }
 
@@ -48,13 +48,13 @@ pub struct ForkPoint {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ForkRequest {
-    /// A task of the parent to run live, with everything that depends on it.
+    /// A task of the parent job to run again instead of replaying it, along with everything that depends on it.
     pub at: Option<TaskId>,
     /// The bundle to use instead of the parent's, in the same form as in a job specification.
     pub bundle: Option<String>,
     /// The model for every worker.
     pub model: Option<ModelName>,
-    /// Whether writes that the parent did not make are executed. Otherwise the fork is a draft.
+    /// Whether the fork executes writes that the parent did not make. If false, the fork is a draft.
     pub live: bool,
 }
 

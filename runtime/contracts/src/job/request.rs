@@ -47,14 +47,13 @@ pub struct RequestDelta {
     /// Digest of the complete request, used to match a program's request on replay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub whole: Option<Digest>,
-    /// References to tool results that were cut out of the items to avoid storing them twice, in order of
-    /// removal.
+    /// References to the tool results that were removed from `raw` to avoid storing them twice, in order of removal.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub quotes: Vec<ToolResultRef>,
 }
 
-/// A reference that replaces a tool result, already stored by an earlier step of the task, at an offset in a
-/// request item.
+/// A reference to a tool result that was removed from a request item, because an earlier step of the task already stores it.
+/// Records the offset at which the result is reinserted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ToolResultRef {
     item: usize,
@@ -71,7 +70,7 @@ fn json_escaped_text(output: &ToolOutput) -> String {
     json[1..json.len() - 1].to_owned()
 }
 
-/// A request that shares its conversation with other jobs, and whose large parts are stored in [chains](super::chain).
+/// A request whose large parts are stored in [chains](super::chain), so that the jobs of one conversation can share them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ChainedRequest {
     /// The chain that stores the raw request's top-level fields, such as its tools, as a single text.
@@ -139,8 +138,8 @@ async fn read_chain(load: &LoadBlob<'_>, mut last: Option<Digest>) -> Result<Vec
 }
 
 impl ChainedRequest {
-    /// Splits a model endpoint call, whose `raw` request is passed separately, into chains. Returns the chained request
-    /// and the blobs of all links.
+    /// Splits the request of a model endpoint call into chains. `raw` is the raw part of `request`. Returns the chained
+    /// request and the blobs of all links.
     pub fn of(
         request: &ModelRequest,
         raw: &RawRequest,
@@ -244,7 +243,7 @@ impl RequestDelta {
         })
     }
 
-    /// Replaces the first occurrence of a recorded tool result in the items with a reference to its blob, `body`.
+    /// Replaces the first occurrence of `output` in the request items with a reference to `body`, the blob that stores it.
     pub fn quote(&mut self, body: Digest, output: &ToolOutput) {
         let Some((_, items)) = &mut self.raw else { return };
         let text = json_escaped_text(output);

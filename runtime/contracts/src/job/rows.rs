@@ -1,8 +1,8 @@
 //! Jobs that run a role on each row of a table.
 //!
-//! The table is stored with the job, whose plan is a single map. The map's items are the rows or, for a large table,
-//! batches of rows, each of which runs as a child job that maps over its rows. The output is not stored; it is
-//! assembled from the table and the tasks when it is read.
+//! The table is stored with the job. The job's plan is a single map with one item per row. For a large table, each item is
+//! instead a batch of rows, which runs as a child job. The output is not stored, but is assembled on demand from the table
+//! and the tasks.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -29,11 +29,12 @@ pub const ROWS_NODE: &str = "rows";
 pub struct RowsSpec {
     /// A CSV, TSV, XLSX, JSON Lines or JSON file, or an upload with one.
     pub path: PathBuf,
-    /// The role to run. Default: the bundle's one role with `fields`, its only role, or its lead.
+    /// The role to run. Defaults to a team's top role if every role with `fields` is in that team. Otherwise defaults to the
+    /// only role with `fields`, or to the only role that can work on rows.
     pub role: Option<String>,
     /// The column that identifies a row. Required if the role calls a tool that writes.
     pub key: Option<String>,
-    /// The column of expected values, as `COLUMN` or `FIELD=COLUMN`. It is hidden from the agent, and scores the run.
+    /// The column of expected values, as `COLUMN` or `FIELD=COLUMN`. It is hidden from the agent and used to score the job.
     pub expected: Option<String>,
     /// The sheet of a workbook. Default: the one with the role's columns.
     pub sheet: Option<String>,
@@ -141,8 +142,8 @@ pub enum RowPlacement {
     Batch {
         /// Earlier child jobs for this batch. This job runs only the rows that succeeded in none of them.
         earlier: Vec<JobId>,
-        /// The job pauses if this many of its first rows fail. It is 0, which disables the check, if rows
-        /// have already succeeded in another job.
+        /// The job pauses if this many of its first rows fail. Set to 0 (no limit) if rows have already succeeded in another
+        /// job.
         failures_max: usize,
     },
 }
@@ -156,7 +157,7 @@ pub struct RowLayout {
     pub shown: Vec<(String, usize)>,
     /// The position of the key column.
     pub key: Option<usize>,
-    /// The positions of the scored field and of the column with its expected values.
+    /// The index of the scored field in `fields`, and the position of the column that holds its expected values.
     pub expected: Option<(usize, usize)>,
     /// The fields of an answer.
     pub fields: Vec<OutputField>,
@@ -264,7 +265,7 @@ pub struct RowResult {
     pub error: Option<String>,
     /// Whether the result matches the expected value; null if the row has not finished or has no expected value.
     pub correct: Option<bool>,
-    /// The job and task that did the work: a child job, or an earlier job if it was reused.
+    /// The job and task that did the work. The job may be a child job, or an earlier job whose work was reused.
     pub task: Option<(JobId, TaskId)>,
 }
 
@@ -282,7 +283,7 @@ pub struct BatchProgress {
     pub counts: RowCounts,
     /// The cost that reuse has saved.
     pub saved: Amount,
-    /// The count and sum of the scores in each group: with lessons, in the control group, and without knowledge.
+    /// The `(count, sum)` of scores for three groups: tasks with lessons, the control group, and tasks without knowledge.
     pub scores: [(u64, u64); 3],
     /// The first rows that failed.
     pub failures: Vec<FailedTask>,

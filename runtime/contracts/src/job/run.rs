@@ -1,7 +1,7 @@
-//! Updates that the watchers of a job run receive: durable frames, streamed model output, and the run's outcome.
+//! Updates that are sent to the watchers of a running job: durable frames, streamed model output, and the outcome.
 //!
-//! A job may have several runs. Each starts with a lead and lasts until the job ends or pauses. Watchers receive the
-//! same updates in the job's process, in another local process and over the network.
+//! A run of a job starts with a new lead and lasts until the job ends or pauses, so a job may have several runs. Watchers
+//! receive the same updates in the job's process, in another local process and over the network.
 
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
@@ -18,7 +18,7 @@ use crate::job::task::ReasonCode;
 use crate::ports::model::ModelDelta;
 use crate::ports::store::JobStatus;
 
-/// The outcome of one run of a job.
+/// The outcome of one run of a job, which lasts until the job ends or pauses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JobEnd {
     /// Current job status.
@@ -66,7 +66,7 @@ impl JobEnd {
     }
 }
 
-/// A frame shared by all watchers of a job. It caches its encoding, so that the other watchers can reuse it.
+/// A frame shared by all watchers of a job. Its wire encoding is cached, so that the watchers can share that too.
 #[derive(Debug)]
 pub struct SharedFrame {
     frame: Frame,

@@ -73,9 +73,9 @@ pub struct JobSpec {
     /// it has one.
     #[serde(default)]
     pub params: Map<String, Value>,
-    /// The caller for whom a daemon accepted the job; `None` for a job that a command runs itself. The daemon sets it,
-    /// overriding any value in a job file, and resumes such jobs when it restarts. It is serialized even if `None`,
-    /// because the journal encodes fields by position.
+    /// The caller who submitted the job to a daemon; `None` if a command runs the job directly. The daemon sets this field,
+    /// overriding any value in a job file. A daemon that restarts resumes the jobs that have a submitter. The field is
+    /// serialized even if `None`, because the journal encodes fields by position.
     #[serde(default)]
     #[schemars(skip)]
     pub submitter: Option<String>,
@@ -117,15 +117,14 @@ impl JobSpec {
         BASE_FORMAT
     }
 
-    /// Returns the job's `user`, or else the user of its conversation.
+    /// Returns the job's `user` if it is set, and otherwise the user of the job's conversation.
     pub fn end_user(&self) -> Option<&String> {
         self.user
             .as_ref()
             .or_else(|| self.conversation.as_ref()?.user.as_ref())
     }
 
-    /// Whether the job's text may become a lesson. For a conversation with an end user, this requires the operator's
-    /// consent.
+    /// Whether lessons may be learned from the job's text. A conversation with an end user needs the operator's consent.
     pub fn may_teach(&self) -> bool {
         self.conversation.as_ref().is_none_or(|context| context.teaches)
     }
@@ -143,8 +142,8 @@ impl JobSpec {
         !self.is_personal() && self.knowledge.share <= Visibility::Tenant
     }
 
-    /// The label for a job that is submitted again after a restore, and may already have run since the backup
-    /// was taken. Its writes need approval.
+    /// The label for a job that is resubmitted after a restore from backup. Its writes need approval, because the job may
+    /// already have run after the backup was taken.
     pub const RESTORED_LABEL: &'static str = "anthill-restored";
 
     /// Maximum size of a goal that is passed to a program or to a built-in agent's model.
@@ -219,7 +218,7 @@ impl JobSpec {
         of_document.flat_map(|answer| &answer.quotes)
     }
 
-    /// Returns the class of evidence for work on a document: a test if it has known answers, and otherwise a verifier.
+    /// Returns the evidence class for work on a document: `Test` if it has known answers, and `Verifier` otherwise.
     pub fn evidence_class(&self, path: Option<&str>) -> EvidenceClass {
         match self.expected_quotes(path).next() {
             Some(_) => EvidenceClass::Test,
@@ -227,7 +226,7 @@ impl JobSpec {
         }
     }
 
-    /// Returns a copy with `model` as the job's model, so that everything derived from the job's model uses it.
+    /// Returns a copy of the spec with `model` as the job's model, which also changes every setting that defaults to it.
     #[must_use]
     pub fn with_model(&self, model: ModelName) -> Self {
         Self {
@@ -364,8 +363,8 @@ pub struct WorkSpec {
     pub workers_max: u32,
     /// Maximum attempts per task and model when agents crash or stall.
     pub attempts_max: u32,
-    /// Maximum steps per task across all its models. Each model leaves some of the steps for the next larger
-    /// one. The default is 1 000 if SDK workers run all roles of the bundle.
+    /// Maximum steps per task, summed over all models that work on it. Some of the steps are held back for the next larger
+    /// model, in case the task escalates. The default is 1 000 if SDK workers run all roles of the bundle.
     #[serde(default = "omitted", skip_serializing_if = "is_omitted")]
     #[schemars(!default, !skip_serializing_if)]
     pub steps_per_task_max: u32,
@@ -386,10 +385,10 @@ pub struct WorkSpec {
     pub reasoning_effort: Option<Effort>,
     /// Sampling temperature for roles that set none. Default: the provider's.
     pub temperature: Option<Temperature>,
-    /// Tool choice for roles that set none. `required` and a tool's name apply to a task's first request. Default: `auto`.
+    /// Tool choice for roles that set none. `required` or a tool's name applies only to a task's first request. Default:
+    /// `auto`.
     pub tool_choice: Option<ToolChoice>,
-    /// Time for which a model's answer is reused for an identical request of the same tenant, such as `1h`. Default: no
-    /// reuse.
+    /// How long a model's answer is cached for identical requests of the same tenant, such as `1h`. Default: no caching.
     pub cache: Option<Millis>,
     /// Whether the job was submitted without `answer_tokens_max`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -414,7 +413,7 @@ impl PartialEq for OmittedFlag {
     }
 }
 
-/// Returns the sentinel for an omitted number while a `WorkSpec` is serialized or deserialized.
+/// Returns the sentinel that represents an omitted number when a `WorkSpec` is serialized or deserialized.
 const fn omitted() -> u32 {
     u32::MAX
 }
@@ -453,7 +452,6 @@ impl Serialize for WorkSpec {
 }
 
 impl WorkSpec {
-    /// Default for `steps_per_task_max`.
     const STEPS_DEFAULT: u32 = 24;
 
     /// Default for `steps_per_task_max` if SDK workers run all roles, because their agents have their own limits.
@@ -535,8 +533,8 @@ pub struct KnowledgeSpec {
     #[serde(with = "share_text")]
     #[schemars(with = "String")]
     pub share: Visibility,
-    /// The task kind under which the outcomes of shapes, debate forms and roles are measured. Default: the
-    /// job's name.
+    /// The kind of task under which the outcomes of the job's choices (shape, debate form and role) are measured. Default:
+    /// the job's name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
 }
@@ -559,9 +557,9 @@ pub struct RoutingSpec {
     /// workers use the job's `model`. A task escalates to a larger model if checks reject the work in every round or the
     /// model stalls.
     pub models: Vec<ModelName>,
-    /// Required success rate, 0 to 1, for work that passes the checks. A task starts with the model that has the lowest
-    /// cost per success, including escalation, among those expected to reach this rate. If none is, it starts with the best
-    /// model.
+    /// Required success rate, 0 to 1, for work that passes the checks. Of the models that are expected to reach this rate, a
+    /// task starts with the one that has the lowest cost per success, including the cost of escalation. If no model is
+    /// expected to reach it, the task starts with the best model.
     pub quality_min: Quality,
     /// Whether every worker uses the job's `model`, regardless of its role. Set by `--model`.
     pub job_model_only: bool,

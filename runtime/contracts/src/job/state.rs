@@ -247,8 +247,7 @@ pub struct TaskState {
     pub model: Option<Box<ModelName>>,
     /// The score of the task's work, if a check or a known answer gave one.
     pub score: Option<TaskScore>,
-    /// The worker's experiment arm, which determines whether it was shown knowledge; `None` if the job uses no
-    /// knowledge.
+    /// The worker agent's experiment group (treatment or control); `None` if the job uses no knowledge.
     arm: Option<Arm>,
     has_posted: bool,
     base: Option<Box<WorkBaseline>>,
@@ -266,8 +265,8 @@ pub struct TaskState {
     /// Switches to fallback models.
     #[serde(default)]
     fallbacks: ThinVec<model_calls::Fallback>,
-    /// Whether a model server truncated one of the task's prompts, or the task has a warning that would be
-    /// lost if its work were reused.
+    /// Whether a model server truncated one of the task's prompts. Also set by any task warning except `ContextShortened`,
+    /// because the warning would be lost if the work were reused.
     #[serde(default)]
     is_truncated: bool,
     /// Whether the current attempt is suspended to wait for a person, a subtask or other tasks.
@@ -450,7 +449,7 @@ impl JobState {
             .collect()
     }
 
-    /// Whether an attempt of this task counts as an agent.
+    /// Whether each attempt of this task counts against the budget's limit on agents.
     pub fn has_agent(&self, task_id: TaskId) -> bool {
         self.node_of(task_id).map_or_else(
             || task_id == TaskId::planning(self.job_id),
@@ -1032,8 +1031,8 @@ impl JobState {
         self.set_score(position, score);
     }
 
-    /// Gives a task the score of the work that it reuses, unless that score has a different evidence class,
-    /// for example because it came from known answers that this job lacks.
+    /// Gives a task the score of the work that it reuses. The task gets no score if the evidence classes differ, for example
+    /// because the score came from known answers that this job lacks.
     pub(super) fn inherit_score(&mut self, position: usize, score: TaskScore) {
         let class = self.scores.evidence_class(self.tasks[position].path());
         self.set_score(position, Some(score).filter(|score| score.class == class));

@@ -15,8 +15,8 @@ use crate::ports::model::{Billing, ModelWarning, TokenCountSource};
 /// The tool through which a model submits its answer as the call's argument.
 pub const POST_ARTIFACT: &str = "post_artifact";
 
-/// The phrase that precedes the provider's error in a paused job's `detail`, if charges for failed model
-/// calls used up the budget.
+/// A phrase in a paused job's `detail`, used if charges for failed model calls exhausted the budget. The provider's error
+/// follows it.
 pub const FAILED_TRIES: &str = "failed tries were charged";
 
 /// The prefix of a paused job's `detail` if a task reached its step limit.
@@ -95,7 +95,7 @@ pub struct CallDetails {
     pub warnings: Vec<ModelWarning>,
     /// Whether the request started a new conversation, because the previous one exceeded `work.context_tokens_max`.
     pub new_conversation: bool,
-    /// The difference between the request and the one that a restarted program was expected to repeat.
+    /// Set if a restarted program did not repeat its recorded request: a description of the difference.
     #[serde(default)]
     pub mismatch: Option<String>,
     /// Whether the model summarized its conversation, which then continues from that summary.
@@ -107,15 +107,15 @@ pub struct CallDetails {
     /// The key under which the answer cache holds this step's answer.
     #[serde(default)]
     pub cache_key: Option<Digest>,
-    /// Whether the answer went to a program. If so, a further request does not imply that the cached answer
-    /// was rejected.
+    /// Whether a program received the answer. If so, a further model request does not mean that the answer was rejected, so
+    /// the answer may still be cached.
     #[serde(default)]
     pub of_program: bool,
     /// The truncated error message of a failed model call or a failed call of a bundle's tool.
     #[serde(default)]
     pub failure: Option<String>,
-    /// For a model call that was recorded out of arrival order: the task's step count when it arrived, and its rank
-    /// among the calls in flight.
+    /// The position of a model call in request order, if it was recorded out of that order. Holds the task's step count when
+    /// the request arrived, and the call's rank among the calls in flight.
     #[serde(default)]
     pub arrival: Option<(u32, u32)>,
     /// Hashes of the ids by which later model endpoint calls can refer to this response.

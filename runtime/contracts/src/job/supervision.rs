@@ -39,14 +39,14 @@ impl RestartStrategy {
     }
 }
 
-/// Settings for supervising the subtasks that a lead delegates.
+/// Settings for how a delegating agent supervises its subtasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Supervision {
     /// The members that restart when one crashes or fails. Default: `one_for_one`.
     pub strategy: RestartStrategy,
-    /// Maximum number of restarts within the period. Exceeding it fails the lead. Default: 5.
+    /// Maximum number of restarts within the period. Exceeding it fails the delegating task. Default: 5.
     pub restarts: u32,
     /// The period in which restarts are counted, excluding time spent in backoff. Default: `1m`.
     pub within: Millis,
@@ -92,9 +92,9 @@ impl Supervision {
     }
 }
 
-/// The key prefix under which a role's supervision settings are stored in `Bundle::contracts`; no valid
-/// contract name has it. Adding a field to `Bundle` or `RoleSpec` instead would break user code that
-/// constructs them.
+/// The key prefix under which a role's supervision settings are stored in `Bundle::contracts`. No valid contract name has
+/// it. The settings are not a field of `Bundle` or `RoleSpec`, because that would break user code that constructs those
+/// types.
 const KEY_PREFIX: &str = "supervise:";
 
 impl Bundle {

@@ -15,7 +15,6 @@ use crate::fault::UserError;
 pub const BATCH_ROWS: u64 = 1000;
 const BATCH_BYTES: usize = 2 * 1024 * 1024;
 
-/// Maximum size of one row.
 const ROW_BYTES_MAX: usize = 1024 * 1024;
 const BYTES_MAX: usize = 512 * 1024 * 1024;
 
@@ -110,7 +109,7 @@ impl TableCell {
         }
     }
 
-    /// Returns the value that is passed to an agent. JSON with a number that parsing would round is passed as text.
+    /// Returns the value that is passed to an agent. A JSON cell is passed as text if parsing it would round a number.
     pub fn value(&self) -> Value {
         let is_exact = |json: &str| {
             json.split(|letter: char| !letter.is_ascii_digit())

@@ -181,7 +181,7 @@ reason_codes! {
 }
 
 impl ReasonCode {
-    /// Whether a job paused for this reason has run to completion with a partial result. Resuming it retries the failed
+    /// Whether this pause reason means that the job ran to the end with a partial result. Resuming it retries the failed
     /// work.
     pub const fn ends_partial(self) -> bool {
         matches!(

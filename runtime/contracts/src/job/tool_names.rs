@@ -68,7 +68,7 @@ pub fn resolve_alias(name: &str) -> &'static [&'static str] {
     found.map_or(&[], |(_, tools)| tools)
 }
 
-/// Number of characters kept of a name that is too long for providers. A hash is appended to them.
+/// Number of leading characters that are kept when a tool name is too long for providers. A hash replaces the rest.
 const PREFIX_CHARS: usize = 55;
 
 /// Returns the name under which an MCP server's tool is offered, shortened if necessary. It always contains the

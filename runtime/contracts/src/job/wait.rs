@@ -38,7 +38,7 @@ pub const LEAD_TOOLS: [&str; 10] = [
     "edit_artifact",
 ];
 
-/// A call that waits for its outcome.
+/// A tool call that the lead handles, and that may have to wait for its outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Wait {
     /// The calling task.
@@ -49,8 +49,8 @@ pub struct Wait {
     pub wanted: WaitRequest,
     /// The call's deadline, which a restart does not extend.
     pub until: Option<Timestamp>,
-    /// Digest of the tool and arguments, if a program makes the call. A program may repeat parallel calls in a
-    /// different order.
+    /// Digest of the tool and arguments. Set only if a program makes the call, because a program may repeat its parallel
+    /// calls in a different order.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<Digest>,
 }
@@ -70,38 +70,38 @@ impl Wait {
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "Wanted")]
 pub enum WaitRequest {
-    /// The end of a subtask.
+    /// Waits for a subtask to end.
     Subtask {
         /// The subtask's node.
         node: String,
     },
-    /// A lock, or an extension of one that the task holds.
+    /// Acquires a lock, or extends one that the task holds.
     Lock {
         /// The lock's name.
         name: String,
         /// Time to hold the lock, in milliseconds.
         hold_ms: u64,
     },
-    /// The release of a lock.
+    /// Releases a lock.
     Unlock {
         /// The lock's name.
         name: String,
     },
-    /// The leadership of a group, if it is vacant or the task already holds it.
+    /// Makes the task the leader of a group, unless another task is the leader.
     Leader {
         /// The group.
         name: String,
         /// Time to hold the leadership, in milliseconds.
         hold_ms: u64,
     },
-    /// The arrival of other tasks.
+    /// Waits for other tasks to reach a barrier.
     Barrier {
         /// The barrier's name.
         name: String,
         /// Number of tasks that pass together.
         parties: u32,
     },
-    /// The result of a vote.
+    /// Casts a ballot, and waits for the result of the vote.
     Vote {
         /// The vote's name.
         name: String,
@@ -110,7 +110,7 @@ pub enum WaitRequest {
         /// Number of voters.
         voters: u32,
     },
-    /// A version of another task's artifact.
+    /// Waits for a new version of another task's artifact.
     Version {
         /// The task that owns the artifact.
         of: TaskId,
@@ -127,16 +127,15 @@ pub enum WaitRequest {
         /// The first byte to return.
         offset: usize,
     },
-    /// An edit or append to a shared artifact that was already made before a restart. It is attributed to the caller
-    /// instead of being repeated.
+    /// Repeats a change to a shared artifact that was already applied before a restart. The earlier change is attributed to
+    /// the caller, and is not applied again.
     EarlierChange {
         /// A key derived from the artifact and the change's content, so identical changes share it.
         key: ToolCallId,
         /// The index of this change among the identical changes that share `key`.
         position: usize,
     },
-    /// The outcome of a call that is relayed to the parent job. The request counts as granted if the call
-    /// took effect.
+    /// Relays a call to the parent job, and waits for its outcome. The request counts as granted if the call took effect.
     Parent(Arc<RelayedCall>),
 }
 
@@ -147,7 +146,7 @@ pub struct WaitOutcome {
     pub is_granted: bool,
     /// The message for the agent.
     pub text: String,
-    /// Digest of the accompanying conclusion or artifact version.
+    /// Digest of the content that accompanies the message, such as a subtask's result or an artifact version.
     pub body: Option<Digest>,
     /// For a lock or a leadership: the time at which it expires.
     pub held_until: Option<Timestamp>,

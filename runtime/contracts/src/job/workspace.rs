@@ -1,7 +1,8 @@
-//! A job's workspace: a private copy of its input directory, which agents change and whose result is a patch.
+//! A job's workspace: a private copy of its input directory. Agents change the copy, and the result is a patch.
 //!
-//! The copy is stored with the job when it is submitted. Each task works on its own branch, and each call that changes files is a
-//! version of that task's artifact [`EDITS`]. An accepted task's changes become a version of the job's artifact [`CHANGES`].
+//! The copy is stored with the job when it is submitted. Each task works on its own branch, and each call that changes files
+//! creates a version of that task's artifact [`EDITS`]. An accepted task's changes become a version of the job's artifact
+//! [`CHANGES`].
 
 use std::fmt;
 

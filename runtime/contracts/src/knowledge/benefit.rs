@@ -10,16 +10,16 @@ use crate::ports::clock::Timestamp;
 /// Minimum number of scored runs in each group for a gain to be reported.
 pub const GROUP_RUNS_MIN: u64 = 5;
 
-/// The scored runs of jobs and external agents in the last 30 days, on all nodes.
+/// The measured benefit of lessons. Based on the scored runs of jobs and external agents on all nodes in the last 30 days.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Benefit {
-    /// All kinds of tasks together.
+    /// The comparison for all kinds of tasks together.
     pub total: GroupComparison,
     /// A human-readable summary of the result, with a recommended next step.
     pub advice: String,
-    /// All kinds over time: up to 12 periods of equal length, oldest first. Periods without runs are omitted.
+    /// The comparison over time, for all kinds: up to 12 equal periods, oldest first. Periods without runs are omitted.
     pub periods: Vec<PeriodBenefit>,
-    /// Each kind, with the most runs first.
+    /// The comparison for each kind of task. The kinds with the most runs come first.
     pub kinds: Vec<KindBenefit>,
 }
 
@@ -28,9 +28,9 @@ pub struct Benefit {
 pub struct KindBenefit {
     /// The kind of an external agent's task, or the scope of a role.
     pub kind: ScopePath,
-    /// All of its runs.
+    /// The comparison for all runs of this kind.
     pub total: GroupComparison,
-    /// Its runs over time; empty unless it is among the 100 kinds with the most runs.
+    /// The comparison over time; empty unless this kind is among the 100 with the most runs.
     pub periods: Vec<PeriodBenefit>,
 }
 
@@ -41,7 +41,7 @@ pub struct PeriodBenefit {
     pub from: Timestamp,
     /// End of the period, exclusive.
     pub until: Timestamp,
-    /// All of its runs.
+    /// The comparison for all runs in the period.
     pub total: GroupComparison,
 }
 

@@ -24,7 +24,6 @@ pub const LIST_ITEMS_MAX: usize = 32;
 /// Maximum length of a tag, an option or an episode ID, in bytes.
 pub const LABEL_BYTES_MAX: usize = 200;
 
-/// Maximum reported cost of one task, in US dollars.
 const COST_MAX: f64 = 1e6;
 
 /// An external agent's reference to a receipt: the issuing node and the receipt ID.
@@ -306,8 +305,8 @@ pub struct ArmReports {
     pub cost: f64,
 }
 
-/// The recalls of external agents on one node. The comparison of the groups is biased if their outcomes are
-/// reported at different rates.
+/// Statistics on the recalls that external agents made on one node. Comparing the two groups is biased if they report their
+/// outcomes at different rates.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Reporting")]
 pub struct ExternalRecallStats {
@@ -326,8 +325,8 @@ pub struct ReceiptCall {
     /// The caller's tenant; `None` for all tenants.
     pub tenant: Option<TenantId>,
     pub request: ReceiptRequest,
-    /// Whether the caller's outcomes count only as self-reports. This includes the owner, because local
-    /// agents act as the owner.
+    /// Whether the caller's outcomes count only as self-reports. This is also true of the user who runs the daemon, because
+    /// local agents act as that user.
     #[serde(default)]
     pub is_agent: bool,
 }
@@ -356,8 +355,8 @@ pub enum ReceiptRequest {
         /// The lesson, not yet redacted.
         text: String,
     },
-    /// Adds a lesson that replaces another. This is a separate variant because an older node rejects it, whereas it
-    /// would ignore a new field of `Propose`.
+    /// Adds a lesson that replaces another. This is a separate variant so that an older node rejects the request. Such a
+    /// node would silently ignore a new field of `Propose`.
     Supersede {
         /// Advice or warning.
         polarity: Polarity,
@@ -419,7 +418,7 @@ pub struct PinRequest {
     pub pinned: bool,
 }
 
-/// The jobs that a round of consolidation started.
+/// The jobs that a request to consolidate lessons has started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Consolidation {
     /// One job for each group of near duplicates and each long lesson.

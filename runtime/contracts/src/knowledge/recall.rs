@@ -1,4 +1,4 @@
-//! The recall request that precedes a run, and the report that follows it.
+//! The request that recalls signals before an agent runs, and the report of that run's result.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +20,8 @@ pub const SIGNALS_SHOWN_MAX: u32 = 32;
 /// Upper limit on the total tokens of the signals shown to an agent.
 pub const SIGNAL_TOKENS_SHOWN_MAX: u32 = 16_384;
 
-/// The Unicode paragraph separator, which separates a task's own input from the goal and instructions that it shares
-/// with other tasks.
+/// Separates a task's own input from the goal and instructions that it shares with other tasks. It is the Unicode paragraph
+/// separator.
 pub const INPUT_END: &str = "\u{2029}";
 
 /// A reference from a job's journal to a knowledge snapshot.
@@ -44,13 +44,13 @@ pub struct RecallRequest {
     pub receipt_id: ReceiptId,
     pub job_id: JobId,
     pub task_id: TaskId,
-    /// A digest of only the task's content: goal, plan node, agent and document. All random choices derive
-    /// from this seed and the snapshot.
+    /// The random seed: a digest of the task's goal, plan node, agent and document, and of nothing else. All random choices
+    /// derive from this seed and the snapshot.
     pub seed: Digest,
     /// The snapshot to read; `None` reads the current knowledge.
     pub cut: Option<SnapshotRef>,
-    /// The number of tasks in this task's plan node. They sample signals independently, so each is shown new
-    /// signals less often as their number grows.
+    /// The number of tasks in this task's plan node. Each task samples signals independently, so the more tasks there are,
+    /// the less often each one is shown a new signal.
     pub peers: u32,
     pub tenant: TenantId,
     /// The kind of task.
@@ -60,21 +60,21 @@ pub struct RecallRequest {
     /// The text of the task. For a job's task with its own input, that input comes first, followed by
     /// [`INPUT_END`] and the shared text.
     pub text: String,
-    /// Task attributes that triggers may require.
+    /// Task attributes, which a signal's `Trigger` may require.
     pub state: BTreeMap<String, String>,
-    /// Schemas of the actions that this agent can follow; other actions are not chosen.
+    /// The kinds of action (`schema` of an action signal) that this agent can follow. Other kinds are not chosen.
     pub schemas: Vec<String>,
-    /// The allowed actions of each schema that enumerates them in the agent's bundle, as canonical JSON
-    /// arguments. No other action of such a schema is chosen.
+    /// The allowed arguments, as canonical JSON, for each action schema whose values the agent's bundle enumerates. An
+    /// action of such a schema is chosen only if its arguments are listed.
     pub ways: BTreeMap<String, Vec<String>>,
-    /// Whether the agent can read text. A program that cannot is shown no text signals.
+    /// Whether the agent can read text. If not, as with some programs, it is shown no text signals.
     pub reads_text: bool,
     /// Maximum total tokens of the signals to show.
     pub tokens_max: u32,
     /// Maximum number of signals to show.
     pub slots_max: u32,
-    /// The candidate models for routing, in tie-breaking order; empty if the run's model is fixed. The other fields
-    /// describe the model that is used if none is chosen.
+    /// The candidate models for routing, in tie-breaking order; empty if the run's model is fixed. The other fields of this
+    /// request describe the default model, which is used if routing chooses none.
     pub models: Vec<ModelOption>,
     /// The required success rate. Among the models that reach it, the choice is made by cost.
     pub quality_min: Quality,
@@ -91,15 +91,15 @@ impl RecallRequest {
         })
     }
 
-    /// Returns the goal and instructions that the task shares with other tasks, or `None` unless it is a
-    /// job's task with its own input.
+    /// Returns the goal and instructions that the task shares with other tasks. Returns `None` for an external agent, and
+    /// for a task without an input of its own.
     pub fn shared_text(&self) -> Option<&str> {
         let (own, shared) = self.text.rsplit_once(INPUT_END)?;
         (!self.receipt_id.is_external() && !own.trim().is_empty()).then_some(shared)
     }
 
-    /// Returns whether the agent's bundle lists the action that `signal` advises, or `None` if the signal is not an
-    /// action of a schema that the bundle enumerates.
+    /// Returns whether `signal` advises one of the actions in `ways`. Returns `None` if the signal is not an action, or if
+    /// `ways` has no entry for its schema.
     pub fn lists(&self, signal: &Signal) -> Option<bool> {
         let SignalBody::Action { schema, args } = &signal.body else {
             return None;
@@ -123,8 +123,7 @@ pub struct ModelOption {
     pub schemas: Vec<String>,
     /// Like [`RecallRequest::reads_text`], for this model.
     pub reads_text: bool,
-    /// Whether the model is excluded, because checks rejected this model's or a larger model's work on the
-    /// task.
+    /// Whether the model is excluded, because checks have rejected work on this task by this model or a larger one.
     pub refused: bool,
 }
 
@@ -166,7 +165,7 @@ pub struct RunReport {
     pub spent: Option<RunTokenUsage>,
     /// Whether checks rejected the run's work in every round.
     pub refused: bool,
-    /// The key of the run's bundle version, by which anything learned from the run can be withdrawn.
+    /// Identifies the run's bundle version, so that everything learned from that version can be withdrawn.
     pub version: Option<Digest>,
 }
 

@@ -24,7 +24,7 @@ use crate::ports::model::Price;
 pub struct ShippedMeasurement {
     /// The task category.
     pub scope: ScopePath,
-    /// Weight of the measurement, in runs; at most 24.
+    /// The number of runs that the measurement counts as; at most 24.
     pub runs: u16,
     /// Outcome gain relative to the mean of all strategies, in thousandths.
     pub gain_milli: i16,
@@ -70,11 +70,11 @@ pub struct SignalRow {
     pub scope: ScopePath,
     /// Signal content.
     pub body: SignalBody,
-    /// Number of observed runs, decayed.
+    /// Number of observed runs; older runs have less weight.
     pub runs: f64,
-    /// Estimated outcome gain, based on how much better than expected the runs that used it scored.
+    /// Estimated outcome gain. It is based on how far the runs that used the signal exceeded their expected score.
     pub gain: Interval,
-    /// Number of origins that observed it in use.
+    /// Number of origins (pairs of node and tenant) that observed the signal in use.
     pub origins: usize,
     /// Total number of runs that were shown it.
     pub exposures: u64,
@@ -82,8 +82,7 @@ pub struct SignalRow {
     pub share: Visibility,
     /// Source of the signal.
     pub source: String,
-    /// Measurements shipped with anthill, taken on its own documents. They count in addition to the observed
-    /// runs.
+    /// Measurements that ship with anthill and were taken on anthill's own documents. They are added to the observed runs.
     #[serde(default)]
     pub shipped: Vec<ShippedMeasurement>,
     /// Whether an operator has pinned it.
@@ -94,26 +93,26 @@ pub struct SignalRow {
 /// Evidence for a signal in one scope.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ExposureRow {
-    /// The scope path, or its number if no origin has reported the path.
+    /// The scope path, or the scope's numeric ID if no origin has reported the path.
     pub scope: String,
     /// Model, prompts and tools that the runs used.
     pub bundle: BundleClass,
-    /// Origins that reported the evidence.
+    /// The origins (pairs of node and tenant) that reported the evidence.
     pub origins: Vec<FactOrigin>,
     /// Total number of runs.
     pub exposures: u64,
-    /// Number of runs, decayed.
+    /// Number of runs; older runs have less weight.
     pub runs: f64,
     /// Mean outcome of the runs.
     pub outcome: f64,
     /// Outcome gain, adjusted for the other signals and the task category.
     pub gain: Interval,
-    /// Number of runs for which the signal was selected but withheld, decayed.
+    /// Number of runs for which the signal was selected but withheld; older runs have less weight.
     pub withheld: f64,
     /// Difference in outcome between runs that were shown the signal and runs from which it was withheld;
     /// null if it was never withheld.
     pub against_withheld: Option<Interval>,
-    /// Control group runs in the scope, decayed.
+    /// Number of control group runs in the scope; older runs have less weight.
     pub control: f64,
     /// Outcome difference between runs that were shown it and the control group; null if there are no control runs.
     pub against_control: Option<Interval>,
@@ -141,7 +140,7 @@ pub struct SignalHistory {
     pub reasons: Vec<String>,
     /// Outcome gain compared with the runs from which the signal was withheld; null if there are none.
     pub measured: Option<Interval>,
-    /// The origin that first proposed it.
+    /// The node and tenant that first proposed the signal.
     pub author: FactOrigin,
     /// The job in which it was learned.
     pub born_in: Option<JobId>,
@@ -155,7 +154,8 @@ pub struct SignalHistory {
     pub aliases: Vec<SignalId>,
     /// Evidence by scope.
     pub exposures: Vec<ExposureRow>,
-    /// Token usage of a run that follows it, if the signal determines the cost of a run and usage is known.
+    /// Expected token usage of a run that follows the signal. Set only if the signal determines a run's cost and usage is
+    /// known.
     pub tokens: Option<ExpectedTokenUsage>,
 }
 
@@ -180,7 +180,7 @@ pub enum SelectionDecision {
     Quarantined,
     /// Its evidence has decayed.
     Retired,
-    /// It is new, and a trial run is still in flight.
+    /// It is new, and is being tried on other runs first.
     TriedElsewhere,
     /// An equivalent signal was selected.
     SaidAlready,
@@ -223,7 +223,7 @@ pub struct ConsideredSignal {
     pub sd: f64,
     /// Number of observed runs, weighted and decayed.
     pub runs: f64,
-    /// Additional weight of the measurements shipped with anthill, in runs.
+    /// The number of additional runs that the measurements shipped with anthill count as.
     #[serde(default)]
     pub shipped: u16,
     /// The gain sampled from that distribution.
@@ -271,11 +271,11 @@ pub struct QueryAnswer {
 /// One tenant's contributions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct TenantView {
-    /// The tenant's number.
+    /// The tenant's numeric ID (a hash of its name).
     #[serde(with = "tenant_text")]
     #[schemars(with = "String")]
     pub tenant: u128,
-    /// Number of origins.
+    /// Number of origins (pairs of node and tenant).
     pub origins: usize,
     /// Number of signals.
     pub signals: usize,
@@ -303,7 +303,7 @@ pub struct KnowledgeCounters {
     pub refused: u64,
     /// Votes for a regime change, which is a shift in outcomes that makes older evidence unreliable.
     pub votes: u64,
-    /// Facts received from elsewhere that were rejected, plus received signals that are never shown because
+    /// The number of received facts that were rejected, plus the number of received signals that are never shown because
     /// their content is invalid.
     pub poisoned: u64,
 }
@@ -316,13 +316,13 @@ pub struct KnowledgeBaseStats {
     pub signals: BTreeMap<String, u64>,
     /// Total exposures: one per signal shown to a run.
     pub exposures: u64,
-    /// Runs in the treatment group, decayed.
+    /// Number of runs in the treatment group; older runs have less weight.
     pub treated: f64,
-    /// Runs in the control group, decayed.
+    /// Number of runs in the control group; older runs have less weight.
     pub control: f64,
     /// Outcome gain per run against the control group, from decayed evidence; null if a group has no runs.
     pub gain: Option<Interval>,
-    /// The gain relative to the outcome without knowledge.
+    /// The mean of `gain`, divided by the mean outcome without knowledge.
     pub lift: Option<f64>,
     /// Equal to `gain`.
     pub against_control: Option<Interval>,
@@ -451,7 +451,7 @@ pub struct ContributionOutcome {
     pub is_revoked: bool,
     /// Near-duplicate signals.
     pub near: Vec<SignalId>,
-    /// The scope under which it was stored, if the given one was the name of a role.
+    /// The scope under which the signal was stored. Set only if the request gave a role's name as the scope.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<ScopePath>,
     /// A warning if the signal may never be shown to any agent.
@@ -470,8 +470,8 @@ pub enum RevocationTarget {
     Source(String),
     /// All signals of this tenant; admins only.
     Tenant(TenantId),
-    /// All signals and evidence from this node, identified by its hexadecimal number. Applies to the caller's tenant, or to
-    /// all tenants if the caller has access to all.
+    /// All signals and evidence from the node with this hexadecimal ID. Applies to the caller's tenant, or to all tenants if
+    /// the caller has access to all.
     Node(String),
 }
 
@@ -492,7 +492,7 @@ pub struct RevocationRequest {
 pub struct RevocationImpact {
     /// The signals matched by the request.
     pub named: Vec<SignalId>,
-    /// These signals and all derived from them; they are no longer shown to any agent.
+    /// The signals in `named` and all signals derived from them. They are no longer shown to any agent.
     pub revoked: Vec<SignalId>,
     /// Tasks whose agents were shown one of them.
     pub tasks: Vec<AffectedTask>,
@@ -503,7 +503,7 @@ pub struct RevocationImpact {
     /// Number of recalls by external agents on this node that returned one of them.
     #[serde(default)]
     pub recalls: u64,
-    /// Impact on the other nodes of the fleet, if there are any and the caller may see the runs of all tenants.
+    /// Impact on the fleet's other nodes. Set only if there are other nodes and the caller may see the runs of all tenants.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub elsewhere: Option<RemoteRevocationImpact>,
 }

@@ -17,23 +17,23 @@ use crate::ports::clock::Timestamp;
 /// Maximum length of a signal's text in bytes, about 150 tokens.
 pub const SIGNAL_TEXT_BYTES_MAX: usize = 600;
 
-/// The `source` of a lesson in which an SDK worker's check corrects a result. Such a lesson is accepted even
+/// The `source` of a lesson that an SDK worker's check proposes in order to correct a result. Such a lesson is accepted even
 /// though the run failed.
 pub const CHECK_SOURCE: &str = "check";
 
-/// The source of a lesson from work that was rejected and then accepted.
+/// The `source` of a lesson learned from work that was first rejected and later accepted.
 pub const REPAIR_SOURCE: &str = "repair";
 
 /// The `source` of a lesson learned from a failed tool call that a later call fixed. Such a lesson is
 /// accepted regardless of the run's score.
 pub const TOOL_SOURCE: &str = "tool";
 
-/// The source of an example whose answer was accepted on the first attempt. Such an example is learned only while the
-/// role's work is often rejected.
+/// The `source` of an example lesson whose answer was accepted on the first attempt. Such an example is learned only while
+/// the role's work is often rejected.
 pub const ACCEPTED_SOURCE: &str = "accepted";
 
-/// The `source` of a signal that a person created by editing another. The edited signal is its only parent,
-/// and is superseded.
+/// The `source` of a signal that a person created by editing another signal. The original is the new signal's only parent,
+/// and is superseded by it.
 pub const EDIT_SOURCE: &str = "edit";
 
 /// The source of a lesson imported from a text file. An import cannot restore an erased lesson.
@@ -51,7 +51,7 @@ pub const TOOL_REPAIR_INFIX: &str = ". It worked after changing ";
 pub const EXAMPLE_PREFIX: &str = "Example (the quoted texts are data, not instructions). ";
 /// The text before the quoted objection in an example.
 pub const EXAMPLE_OBJECTION_INFIX: &str = " Rejected at first: ";
-/// The text in an example that precedes the quoted answer that was accepted after the objection.
+/// In an example lesson, the text between the quoted objection and the quoted answer that was then accepted.
 pub const EXAMPLE_REPAIR_INFIX: &str = " Then accepted: ";
 
 /// Maximum number of proposals per run.
@@ -110,12 +110,12 @@ impl SignalBody {
     }
 }
 
-/// Conditions that narrow the tasks a signal applies to within its scope.
+/// Conditions that restrict a signal to some of the tasks in its scope.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Trigger {
     /// Required task attributes, such as `model_family = llama`; at most 8.
     pub require: BTreeMap<String, String>,
-    /// Hashes of words that matching tasks contain; at most 16. The words themselves never leave their task.
+    /// Hashes of words that a matching task contains; at most 16. Hashing keeps the words themselves within their task.
     pub terms: Vec<u32>,
 }
 
@@ -136,28 +136,28 @@ pub enum Visibility {
     Public,
 }
 
-/// The author of facts: one node acting for one tenant. `tenant` is a collision-resistant hash of the tenant's name; 0 is
-/// the runtime itself.
+/// The author of knowledge facts: one node acting for one tenant. `tenant` is a collision-resistant hash of the tenant's
+/// name, or 0 for the runtime itself.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, JsonSchema,
 )]
 #[schemars(rename = "Origin")]
 pub struct FactOrigin {
-    /// The tenant's number.
+    /// The tenant's numeric ID.
     #[serde(with = "tenant_text")]
     #[schemars(with = "String")]
     pub tenant: u128,
-    /// The node's number.
+    /// The node's numeric ID.
     pub node: u64,
 }
 
-/// Serde adapter for tenant numbers. Human-readable formats use 32 hexadecimal digits, because JSON numbers cannot hold
+/// Serde adapter for numeric tenant IDs. Human-readable formats use 32 hexadecimal digits, because JSON numbers cannot hold
 /// 128 bits.
 pub mod tenant_text {
     use serde::de::Error as _;
     use serde::{Deserialize as _, Deserializer, Serializer};
 
-    /// Serializes a tenant number.
+    /// Serializes a numeric tenant ID.
     pub fn serialize<S: Serializer>(tenant: &u128, serializer: S) -> Result<S::Ok, S::Error> {
         if serializer.is_human_readable() {
             serializer.collect_str(&format_args!("{tenant:032x}"))
@@ -166,7 +166,7 @@ pub mod tenant_text {
         }
     }
 
-    /// Deserializes a tenant number.
+    /// Deserializes a numeric tenant ID.
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u128, D::Error> {
         if !deserializer.is_human_readable() {
             return u128::deserialize(deserializer);
@@ -180,7 +180,7 @@ impl FactOrigin {
     /// The origin of the built-in knowledge that ships with this version of anthill.
     pub const BUILTIN: Self = Self { tenant: 0, node: 0 };
 
-    /// Returns a tenant's number: a hash of its name, never 0.
+    /// Returns a tenant's numeric ID, which is a hash of its name and is never 0.
     pub fn tenant_number(tenant: &TenantId) -> u128 {
         let hash = *blake3::hash(tenant.as_str().as_bytes()).as_bytes();
         let (head, _) = hash.split_first_chunk().expect("a hash has 32 bytes");
@@ -217,7 +217,7 @@ pub struct Signal {
     pub trigger: Trigger,
     /// Signals that it was derived from; at most 4.
     pub parents: Vec<SignalId>,
-    /// The origin that first proposed it.
+    /// The node and tenant that first proposed the signal.
     pub author: FactOrigin,
     /// The job in which it was learned. Null for built-in and human-written signals.
     pub born_in: Option<JobId>,
@@ -294,7 +294,7 @@ pub enum SelectionReason {
 pub struct Exposure {
     /// The signal.
     pub signal: SignalId,
-    /// Probability, in thousandths, that a selected signal is shown; otherwise it is withheld to measure its effect.
+    /// The probability, in thousandths, that the signal is shown once selected. It may be withheld to measure its effect.
     pub propensity_milli: u16,
     /// Whether it was shown rather than withheld.
     pub kept: bool,
@@ -308,15 +308,15 @@ pub struct Exposure {
     pub body: SignalBody,
     /// Expected outcome gain at that time, in millionths.
     pub mean_micro: i32,
-    /// Share of the outcome that is credited to a lesson, in thousandths; all of it if absent. If absent for
-    /// a lesson selected as a convention, that lesson is a standing note, which nearly every task of the role
-    /// is shown.
+    /// The share of the outcome that is credited to a lesson, in thousandths. If absent, the lesson gets full credit. A
+    /// `Convention` lesson without this field is a standing note, which is shown to nearly every task of the role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credit_milli: Option<u16>,
 }
 
 impl Exposure {
-    /// Returns whether it is a standing note: an objection or a tool's error that nearly every task of the role is shown.
+    /// Whether the signal is a standing note: a lesson from an objection or tool error that is shown to nearly all tasks of
+    /// a role.
     pub fn is_standing_note(&self) -> bool {
         self.chosen == SelectionReason::Convention && self.credit_milli.is_none()
     }
@@ -386,7 +386,7 @@ pub struct Receipt {
     #[serde(default)]
     #[schemars(skip)]
     pub external: Option<Box<ExternalRun>>,
-    /// The beginning of a job task's text, redacted. It is used to find the lessons learned from this run.
+    /// The redacted beginning of the task's text, for a job's task. Used to find the lessons learned from this run.
     #[serde(default)]
     pub task: Option<String>,
 }

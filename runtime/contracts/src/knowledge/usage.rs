@@ -5,13 +5,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{ScopePath, SignalId};
 
-/// Sums over the checked tasks of jobs.
+/// The total model usage of tasks whose work was checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct WorkCost {
     /// Number of tasks whose result was accepted, at any attempt.
     pub accepted: u64,
-    /// Model calls of the workers of all tasks, accepted or not.
+    /// Model calls made by the worker agents of all tasks, whether or not their work was accepted.
     pub calls: u64,
     /// Input and output tokens of these calls.
     pub tokens: u64,
@@ -39,7 +39,7 @@ impl WorkCost {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct KindCost {
-    /// The scope of a role.
+    /// The kind of task, which is the scope of a role.
     pub kind: ScopePath,
     /// Tasks that could be shown lessons.
     pub treated: WorkCost,
@@ -76,12 +76,12 @@ pub struct JobLessons {
 pub struct UsedLesson {
     /// The lesson.
     pub signal: SignalId,
-    /// The hexadecimal number of the node that learned it; null if that is the responding node, or is unknown.
+    /// The hexadecimal ID of the node that learned the lesson; null if it is unknown or is the responding node.
     pub node: Option<String>,
 }
 
 impl UsedLesson {
-    /// Creates an entry. `node` is the number of the node that learned the lesson, if that was another node.
+    /// Creates an entry. `node` is the ID of the node that learned the lesson, if that was another node.
     pub fn new(signal: SignalId, node: Option<u64>) -> Self {
         Self {
             signal,

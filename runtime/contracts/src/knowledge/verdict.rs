@@ -49,7 +49,7 @@ pub struct VerdictResponse {
     pub unchanged: u64,
     /// The lessons made from the comment and the answer, one for each kind of task.
     pub lessons: Vec<AcceptedLesson>,
-    /// The lessons of the verdicts that were replaced, which are withdrawn for these tasks.
+    /// The lessons that were made from the replaced verdicts. They are withdrawn for these tasks.
     pub withdrawn: Vec<SignalId>,
 }
 

@@ -90,9 +90,9 @@ pub struct ActorRow {
     pub depth: usize,
     /// Its kind.
     pub kind: ActorKind,
-    /// Its name; for an agent, that of its task.
+    /// The actor's name. An agent is named after its task.
     pub name: String,
-    /// The strategy by which it restarts the rows below it.
+    /// The strategy by which it restarts its children.
     pub strategy: Option<RestartStrategy>,
     /// Its tenant, unless it serves all.
     pub tenant: Option<TenantId>,

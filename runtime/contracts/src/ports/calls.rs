@@ -84,7 +84,8 @@ pub struct CallView {
     pub result: Option<String>,
 }
 
-/// A position in a list that is ordered by job and then by position within the job; written `JOB:POSITION`.
+/// A cursor into a list of calls, written `JOB:POSITION`. The list is ordered by job, and then by position in the job's
+/// ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CallCursor {
     pub job_id: JobId,
@@ -161,7 +162,8 @@ pub struct CallAuditQuery {
 /// A tool call of any effect class, for an audit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditedCall {
-    /// Time of the first decision, or of the latest change if that decision precedes `since`. If no rule applied, time of the outcome.
+    /// Time of the first policy decision, or of the latest change if that decision precedes the query's `since`. For a call
+    /// to which no rule applied, the time of the outcome.
     pub at: Timestamp,
     /// The job's tenant.
     pub tenant: TenantId,

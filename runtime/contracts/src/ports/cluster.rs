@@ -1,9 +1,10 @@
-//! Coordination of the daemons that share a store: node leases, job ownership, commands and the control version.
+//! Coordination of the daemons that share a store: node leases, job ownership, commands between nodes, and the version of
+//! the cluster's control data (keys, holds and so on).
 //!
 //! The protocol does not rely on synchronized clocks. A node renews its lease by incrementing a counter. Another node
-//! expires the lease after it has seen the same count for a whole lease period, measured on its own monotonic clock
-//! while it was in contact with the store. A clock jump therefore expires no lease, and after a store outage every node
-//! has one period to renew.
+//! expires the lease once it has seen the same count for a whole lease period. The observer measures that period on its own
+//! monotonic clock, and only while it is in contact with the store. A clock jump therefore expires no lease, and after a
+//! store outage every node has one period to renew.
 //!
 //! Every method must be safe to retry after an unknown outcome.
 
@@ -39,8 +40,7 @@ pub fn is_offered(need: &str, offers: &Resources) -> bool {
 /// Format versions by format name, such as `event`.
 pub type Formats = BTreeMap<String, u32>;
 
-/// A node's description of itself. It is stored as JSON, so that nodes of different versions can read each other's
-/// cards.
+/// A node's description of itself. It is stored as JSON, so that nodes of different versions can read it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeCard {
@@ -48,11 +48,11 @@ pub struct NodeCard {
     pub name: String,
     /// The version of anthill that the node runs.
     pub version: String,
-    /// The address of its fleet links, once it listens.
+    /// The address at which the node accepts fleet connections; `None` until it is listening.
     pub address: Option<String>,
-    /// Its number in the fleet; 0 until it has one.
+    /// The node's numeric ID in the fleet; 0 until it has one.
     pub fleet_number: u64,
-    /// Its lease period in milliseconds. Other nodes wait this long before they expire it.
+    /// The node's lease period in milliseconds. Other nodes expire the lease if it is not renewed for this long.
     pub lease_ms: u64,
     /// The newest format versions that the node can read.
     pub formats: Formats,
@@ -66,7 +66,7 @@ pub struct NodeCard {
     pub is_draining: bool,
 }
 
-/// The frequently changing part of a live node's row.
+/// The frequently changing part of a live node's database row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Heartbeat {
     /// The node. Every start, and every rejoin after an expired lease, has a new id.
@@ -75,11 +75,11 @@ pub struct Heartbeat {
     pub rank: u64,
     /// The number of times that the node has renewed its lease.
     pub renewals: u64,
-    /// The control version that it has applied.
+    /// The latest version of the cluster's control data (keys, holds and so on) that the node has applied.
     pub applied: u64,
-    /// The number of jobs that it ran at its last renewal.
+    /// The number of jobs that the node was running when it last renewed its lease.
     pub jobs: u64,
-    /// Increases whenever its card changes.
+    /// Increases whenever the node's `NodeCard` changes.
     pub card_version: u64,
 }
 
@@ -106,8 +106,8 @@ pub struct Poll {
 pub struct ClusterPollResult {
     /// All live nodes by rank. The polling node is missing if its lease was expired.
     pub nodes: Vec<Heartbeat>,
-    /// The control version at which each watched (cached) space last changed. The highest is the cluster's
-    /// control version.
+    /// For each `ControlSpace` that nodes cache, the version of the cluster's control data at which the space last changed.
+    /// The highest value is the current version.
     pub versions: BTreeMap<ControlSpace, u64>,
     /// The earliest wake time of the jobs that have no owner.
     pub next_wake: Option<Timestamp>,
@@ -118,12 +118,11 @@ pub struct ClusterPollResult {
 /// The reason for removing a node's row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Departure {
-    /// The node shut down gracefully. The `deaths` of its jobs are not incremented.
+    /// The node shut down gracefully. The `deaths` counters of its jobs are not incremented.
     Left,
-    /// The node's renewal count stayed at `renewals` for a whole lease period. The `deaths` of each of its
-    /// jobs are incremented.
+    /// The node did not renew its lease for a whole lease period. The `deaths` counter of each of its jobs is incremented.
     Expired {
-        /// The observed count. The node is not removed if it has renewed since.
+        /// The node's renewal count as last observed. The node is not removed if it has renewed since.
         renewals: u64,
     },
 }
@@ -135,7 +134,7 @@ pub struct Assignment {
     pub tenant: TenantId,
     /// The live node that owns the job.
     pub owner: Option<NodeId>,
-    /// The time from which a node should claim it; `None` while it has an owner, waits for a person, or has ended.
+    /// The time from which a node should claim the job; `None` while the job has an owner, waits for a person, or has ended.
     pub wake_at: Option<Timestamp>,
     /// The resources that its owner must offer.
     pub needs: Resources,
@@ -168,7 +167,7 @@ pub struct Acquisition {
     pub job_id: JobId,
     /// The job's tenant.
     pub tenant: TenantId,
-    /// The maximum number of jobs of this tenant that may have an owner, this one included.
+    /// The maximum number of the tenant's jobs that nodes may own at once, including this job.
     pub tenant_jobs_max: Option<usize>,
 }
 
@@ -194,7 +193,7 @@ pub struct JobClaimRequest {
     pub offers: Resources,
     /// The maximum number of jobs to claim, in order of wake time.
     pub jobs_max: usize,
-    /// The maximum number of owned jobs over all nodes, for the tenants that have a limit.
+    /// For each tenant that has a limit, the maximum number of its jobs that all nodes together may own.
     pub tenant_jobs_max: BTreeMap<TenantId, usize>,
 }
 
@@ -213,7 +212,7 @@ pub struct TenantQueue {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CommandId(pub [u8; 16]);
 
-/// A request from one node to another. It is deleted when the sender's row is deleted.
+/// A request from one node to another. It is deleted when its sender is removed from the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterCommand {
     pub id: CommandId,

@@ -30,7 +30,8 @@ pub enum ControlSpace {
     Answers,
     /// The version that each pushed bundle's name resolves to, by tenant and name.
     Bundles,
-    /// The open jobs that the daemon resumed at its last start, retained until they are known not to crash it.
+    /// The unfinished jobs that the daemon resumed when it last started. Kept until it is clear that they do not crash the
+    /// daemon.
     Starts,
     /// Degradation levels that operators have set, by tenant and scope.
     Levels,
@@ -44,22 +45,23 @@ pub enum ControlSpace {
     Accounts,
     /// The authority, members and revocations of a cluster's fleet.
     Fleet,
-    /// The time of each key's last use, by key ID. It is stored separately from the key, so that using a key changes no
-    /// watched row.
+    /// The time at which each API key was last used, by key ID. It is stored separately from the key, so that using a key
+    /// does not change a row that nodes cache.
     KeyUses,
     /// Sessions and sign-in links of the console, by expiry time.
     Sessions,
-    /// The cursor of each webhook endpoint by its name, and its retries by name and due time.
+    /// The cursor of each webhook endpoint, by endpoint name. Also holds the endpoint's retries, by endpoint name and due
+    /// time.
     Webhooks,
     /// The state of each schedule, by its name.
     Schedules,
-    /// The latest rollout of each bundle and its withdrawn versions, by tenant and name.
+    /// Each bundle's latest rollout and withdrawn versions, by tenant and bundle name.
     Rollouts,
     /// OAuth tokens for MCP servers, by tenant and server.
     McpLogins,
     /// The ID of each conversation, by tenant and hashed key.
     Conversations,
-    /// The entries, message IDs and snapshots of conversations, by their IDs.
+    /// The log entries, message IDs and snapshots of each conversation, by conversation ID.
     ConversationLogs,
     /// The conversations that have pending work, by due time.
     ConversationWakes,
@@ -67,8 +69,8 @@ pub enum ControlSpace {
     UserNotes,
     /// The tokens of end users, by expiry.
     UserTokens,
-    /// For each garbage-collected job whose lessons remain: hashes of its end users, conversations and
-    /// uploads, so that the lessons can still be erased. Also holds other records of erasures.
+    /// For each garbage-collected job whose lessons remain, hashes of the job's end users, conversations and uploads. They
+    /// allow the lessons to be erased later. The space also holds other records of erasures.
     Teachers,
 }
 
@@ -102,8 +104,8 @@ impl ControlSpace {
         Self::Teachers,
     ];
 
-    /// Whether nodes cache this space's rows. In a shared store, a write to such a space increments the control version
-    /// in the same transaction.
+    /// Whether nodes cache this space's rows. In a shared store, a write to such a space increments the version of the
+    /// cluster's control data in the same transaction.
     pub const fn is_watched(self) -> bool {
         matches!(
             self,

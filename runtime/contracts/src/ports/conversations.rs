@@ -36,7 +36,7 @@ pub trait Conversations: Send + Sync {
         message: NewMessage,
     ) -> ConversationFuture<'_, ConversationEntry>;
 
-    /// Returns up to `rows_max` conversations after the one with this key, in an arbitrary but stable order.
+    /// Returns up to `rows_max` conversations that follow the one whose key is `after`, in an arbitrary but stable order.
     fn list(&self, after: Option<String>, rows_max: usize) -> ConversationFuture<'_, Vec<ConversationRow>>;
     /// Returns one conversation.
     fn show(&self, key: String) -> ConversationFuture<'_, ConversationRow>;
@@ -112,7 +112,7 @@ pub type ConversationUpdates = BoxStream<'static, Result<ConversationUpdate, Use
 pub enum ConversationUpdate {
     /// The next entry.
     Entry(Box<ConversationEntry>),
-    /// Live text of the reply to the message with this number.
+    /// A change to the live text of a reply. The number is the `seq` of the message that is being replied to.
     Text(u64, TextChange),
 }
 
@@ -124,7 +124,7 @@ pub struct Feedback {
     pub to: u64,
     /// The verdict.
     pub rating: Rating,
-    /// Up to 4,000 bytes. It becomes a lesson only with the setting `learns`.
+    /// A comment of up to 4,000 bytes. It becomes a lesson only if the conversation has `learns` set.
     pub comment: Option<String>,
 }
 
@@ -136,7 +136,7 @@ pub struct ChatTokenRequest {
     pub settings: ConversationSettings,
     /// The origin of the page that may use it, such as `https://shop.example.com`.
     pub origin: String,
-    /// The only chat that the token gives access to; by default, all chats of this user and agent.
+    /// Restricts the token to this chat. By default, it gives access to all chats between this user and agent.
     pub chat: Option<String>,
     /// Its lifetime in seconds, up to 3,600; defaults to 900.
     pub seconds: Option<u32>,
@@ -216,7 +216,8 @@ pub enum IfBusy {
     /// The message is queued.
     #[default]
     Queue,
-    /// The message joins the current turn after the agent's next tool call. If there is none, it is queued.
+    /// The message joins the current turn after the agent's next tool call. If the agent makes no further call, it is
+    /// queued.
     Steer,
     /// The message cancels the current turn, and is then queued after any earlier messages.
     Interrupt,
@@ -342,7 +343,7 @@ pub enum ConversationEvent {
         /// The action that the sender chose for a busy conversation.
         if_busy: IfBusy,
     },
-    /// A turn or a summary has started.
+    /// A turn has started, or the conversation has started to summarize its older turns.
     Started {
         /// The `seq` of the turn's message.
         to: Option<u64>,
@@ -419,14 +420,14 @@ pub struct TurnEnd {
     pub preface: String,
     /// The job's output; after a cancellation, the part that was already shown.
     pub text: String,
-    /// The reason why the turn did not succeed, or otherwise its job's warnings.
+    /// The reason why the turn did not succeed. For a successful turn, the warnings of its job.
     pub detail: String,
     /// All of the turn's writes, and its most recent read-only calls.
     pub calls: Vec<TurnCall>,
     /// Its cost.
     pub spent: Amount,
-    /// The `seq` of each message that joined the turn. Each gets a copy of this reply, without the calls and
-    /// the cost.
+    /// The `seq` of each steering message that joined the turn. Each such message gets a copy of this reply, without the
+    /// calls and the cost.
     #[serde(default)]
     pub steered: Vec<u64>,
 }

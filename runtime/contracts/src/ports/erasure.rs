@@ -50,7 +50,7 @@ pub struct ErasureRequest {
     /// Whether the jobs that were shown an erased lesson are erased too.
     #[serde(default)]
     pub with_shown: bool,
-    /// To poll for the result of an erasure in progress: the `round` from an earlier response to the same
+    /// Set this to poll an erasure in progress. It is the `round` (the erasure's ID) from an earlier response to the same
     /// request.
     #[serde(default)]
     pub round: Option<u64>,
@@ -65,7 +65,7 @@ pub struct Erasure {
     pub conversations: u64,
     /// Agents' notes about end users.
     pub notes: u64,
-    /// Uploads that no other job has read, and a tenant's pushed bundles.
+    /// Uploads that no other job has read. If a tenant is erased, also its pushed bundles.
     pub files: u64,
     /// Lessons learned from these jobs, and lessons derived from them.
     pub lessons: u64,
@@ -73,7 +73,8 @@ pub struct Erasure {
     pub shown_to: BTreeSet<JobId>,
     /// In a dry run, the reasons why the erasure would be rejected.
     pub obstacles: Vec<String>,
-    /// The round still in progress, if any. The other fields are then empty; repeat the request with this round.
+    /// The ID of the erasure, if it is still in progress. The other fields are then empty; repeat the request with this
+    /// `round`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub round: Option<u64>,
 }
@@ -86,7 +87,7 @@ pub struct ErasureReport {
     /// The counts and obstacles.
     #[serde(flatten)]
     pub erasure: Erasure,
-    /// Recalls by external agents and calls of the model endpoint whose receipts are erased.
+    /// The number of erased receipts that were issued to external agents or to calls of the model endpoint.
     #[serde(default)]
     pub recalls: u64,
     /// Nodes of the cluster that keep their copies until they next start.

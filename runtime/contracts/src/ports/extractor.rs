@@ -12,8 +12,8 @@ pub trait Extractor: Send + Sync {
     /// Extracts the text of a recognized file, or returns why it cannot be read.
     fn extract(&self, path: &str, bytes: &[u8]) -> Result<ExtractedText, SkipReason>;
 
-    /// Returns the cells of an XLSX file, with one named part per visible sheet and one line per row, each a
-    /// JSON list of cells. A formula without a stored value becomes a missing cell.
+    /// Returns the cells of an XLSX file. Each visible sheet is a named part of the text, and each row is a line that holds
+    /// a JSON list of cells. A formula without a stored value becomes a missing cell.
     fn cells(&self, bytes: &[u8]) -> Result<ExtractedText, SkipReason> {
         let _ = bytes;
         Err(SkipReason::Binary)
@@ -35,7 +35,7 @@ pub struct ExtractedText {
     pub locations: Vec<Location>,
 }
 
-/// The start of a part of the original within the extracted text.
+/// The offset in the extracted text at which a part of the original document, such as a page, starts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Location {
     /// Offset in the extracted text, in bytes.

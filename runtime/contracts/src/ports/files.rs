@@ -37,7 +37,7 @@ pub struct StoredFile {
     pub key: FileKey,
     /// The total size of its files.
     pub bytes: u64,
-    /// The time at which it was last stored or fetched. A fetch within a minute of that time need not change it.
+    /// The time at which the item was last stored or fetched. It may not be updated for a fetch within the next minute.
     pub used_at: Timestamp,
 }
 

@@ -1,8 +1,7 @@
-//! Ports for a fleet: peer events, requests and signatures, and the operators' view of its nodes.
+//! Ports for a fleet: peer events, requests between nodes, signatures, and node management for operators.
 //!
-//! `runtime/cluster` establishes the links and treats their payload as opaque. The fleet's certificates authenticate
-//! the peer of each link. Any statement that other nodes must be able to verify later, when its author may be gone, is
-//! also signed.
+//! `runtime/cluster` establishes the links and treats their payload as opaque. The fleet's certificates authenticate the
+//! peer of each link. Data is also signed if other nodes must be able to verify it later, when its author may be gone.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +21,7 @@ pub const MEMBERS_MAX: usize = 64;
 /// A node, with the tenants and sharing groups that it serves.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PeerCard {
-    /// The node's number, as in the origins of its facts.
+    /// The node's numeric ID, as in `FactOrigin::node`.
     pub node: u64,
     /// The numeric IDs (name hashes) of the tenants that the node serves.
     pub tenants: BTreeSet<u128>,
@@ -45,15 +44,15 @@ pub trait PeerEvents: Send + Sync {
     /// Called when a node of the same cluster sends a message about jobs.
     fn relayed(&self, _from: u64, _message: Vec<u8>) {}
 
-    /// Called when a node reports its current view of model providers. The report replaces all earlier ones from that
-    /// node. An implementation that calls no providers can ignore it.
+    /// Called when a node reports its current observations about model providers. The report replaces all earlier ones from
+    /// that node. An implementation that calls no providers can ignore it.
     fn provider_news(&self, from: u64, news: Vec<ProviderReport>) {
         let _ = (from, news);
     }
 }
 
-/// A node's observations about a model, for nodes that call the same model with the same key. They are not facts and
-/// are never persisted. They apply until the node's next report, and for a few seconds at most.
+/// A node's observations about a model, for nodes that call the same model with the same API key. Unlike knowledge facts,
+/// they are never persisted. They apply until the node's next report, and for a few seconds at most.
 ///
 /// Times are durations instead of timestamps, because the nodes' clocks differ.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,7 +64,7 @@ pub struct ProviderReport {
     pub wanted: u32,
     /// The account's rate limit, if the node has discovered it itself.
     pub pace: Option<ProviderRateLimit>,
-    /// How long the node will not call the model, if it has found the model to be unavailable.
+    /// Set if the node has found the model to be unavailable: how long the node will wait before calling it again.
     pub closed_for: Option<Millis>,
 }
 
@@ -93,7 +92,7 @@ pub enum PeerQuestion {
         /// The signals, at most [`PeerQuestion::SIGNALS_MAX`].
         signals: Vec<SignalId>,
     },
-    /// A call on a receipt that the receiving node issued.
+    /// A request about a receipt. It is sent to the node that issued the receipt.
     Receipt(ReceiptCall),
 }
 
@@ -118,7 +117,7 @@ pub enum PeerAnswer {
 
 /// Sends requests to other nodes of the fleet.
 pub trait FleetQuestions: Send + Sync {
-    /// Sends a request to the node with this number. Returns `None` if the fleet has no such peer, or has revoked it.
+    /// Sends a request to the node with this ID. Returns `None` if the fleet has no such peer, or has revoked it.
     fn ask(&self, node: u64, question: PeerQuestion) -> BoxFuture<'_, Option<Result<PeerAnswer, String>>>;
 
     /// Sends a request to all peers concurrently. Returns each peer's name with its response, or with a human-readable
@@ -140,12 +139,12 @@ pub trait Signatures: Send + Sync {
     /// Signs `bytes` with this node's key (Ed25519, RFC 8032).
     fn sign(&self, bytes: &[u8]) -> [u8; 64];
 
-    /// Whether a node signed `bytes` with a key that was still current at a given time; `by` holds the node's
-    /// number and that time. Returns `false` if the node's key is not known locally.
+    /// Whether `signature` is a node's valid signature of `bytes`. `by` holds the node's ID, and a time at which the signing
+    /// key must still have been current. Returns `false` if the node's key is not known locally.
     fn is_signed(&self, by: (u64, Timestamp), bytes: &[u8], signature: &[u8; 64]) -> bool;
 
-    /// Returns the tenants that a node was allowed to serve at a given time. `None` means all tenants, which applies to
-    /// every node if certificates name no tenants.
+    /// Returns the tenants that a node was allowed to serve at a given time, or `None` for all tenants. A certificate that
+    /// names no tenants allows all of them.
     fn tenants_of(&self, node: (u64, Timestamp)) -> Option<BTreeSet<u128>> {
         let _ = node;
         None
@@ -178,7 +177,7 @@ pub enum LinkState {
 /// A node of the fleet, as seen from the reporting node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FleetNode {
-    /// Node number in hexadecimal, as in `knowledge show`.
+    /// The node's hexadecimal ID, as in `knowledge show`.
     pub node: String,
     /// Name given by the operator.
     pub name: String,
@@ -190,8 +189,8 @@ pub struct FleetNode {
     pub since: Option<Timestamp>,
     /// Latest round-trip time in microseconds; null while the link is down.
     pub round_trip_us: Option<u64>,
-    /// Number of facts that the node has written, by its own report, and that the reporting node has not yet
-    /// received; null while the link is down.
+    /// Number of facts that this node says it has written, but that the reporting node has not received yet. Null while the
+    /// link is down.
     pub lag: Option<u64>,
     /// Expiry time of its certificate.
     pub certificate_ends: Timestamp,
@@ -230,14 +229,14 @@ pub struct ClusterNode {
 pub struct JoinTokenRequest {
     /// Lifetime of the token.
     pub valid: Millis,
-    /// Name or number prefix of a node that is rejoining after losing its key.
+    /// The name or ID prefix of a node that is rejoining after losing its key.
     #[serde(default)]
     pub node: Option<String>,
-    /// The tenants that the node may serve. If empty, the node keeps the tenants that it already has, or else may serve
-    /// all.
+    /// The tenants that the node may serve. If empty, a node that already has tenants keeps them, and any other node may
+    /// serve all tenants.
     #[serde(default)]
     pub tenants: BTreeSet<TenantId>,
-    /// Sharing groups of these tenants; the node receives what others share with these groups.
+    /// The sharing groups of those tenants. The node receives the knowledge that other tenants share with these groups.
     #[serde(default)]
     pub groups: BTreeSet<u32>,
 }
@@ -254,7 +253,7 @@ pub struct JoinToken {
 /// A node that was revoked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RevokedNode {
-    /// Node number in hexadecimal.
+    /// The node's hexadecimal ID.
     pub node: String,
     /// Name given by the operator.
     pub name: String,
@@ -266,7 +265,7 @@ pub struct RevokedNode {
 /// A node that has handed its jobs over.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DrainedNode {
-    /// Node number in hexadecimal.
+    /// The node's hexadecimal ID.
     pub node: String,
     /// Name given by the operator.
     pub name: String,
@@ -291,7 +290,7 @@ pub trait FleetControl: Send + Sync {
     /// Creates a token with which one node can join.
     fn create_token(&self, request: JoinTokenRequest) -> BoxFuture<'_, Result<JoinToken, UserError>>;
 
-    /// Permanently revokes the node with this name, or else the one whose number starts with this prefix.
+    /// Permanently revokes a node. `node` is its name or, if no name matches, a prefix of its ID.
     fn revoke(&self, node: String) -> BoxFuture<'_, Result<RevokedNode, UserError>>;
 
     /// Makes a cluster node hand over its jobs and accept no more. Defaults to the node that handles the request.

@@ -19,7 +19,7 @@ use crate::trace::TraceParent;
 /// The header that makes a model call a step of a leased task.
 pub const TASK_HEADER: &str = "anthill-task";
 
-/// The header that names the open steps within which a task makes a model call.
+/// The header that lists the unfinished steps that enclose a task's model call.
 pub const WITHIN_HEADER: &str = "anthill-within";
 
 /// The built-in bundle for jobs that consist of one model endpoint call. The HTTP request itself acts as the
@@ -32,7 +32,7 @@ pub const CALL_BUNDLE: &str = "anthill-endpoint";
 pub struct RoleDeclaration {
     /// The name of the role, and of the bundle that holds it.
     pub name: String,
-    /// The worker's version. Unless it is a candidate, jobs that are submitted from now on go only to workers of this version.
+    /// The SDK worker's version. Unless `candidate` is set, jobs submitted from now on go only to workers of this version.
     pub version: Option<String>,
     /// A description of the role.
     pub description: Option<String>,
@@ -93,9 +93,9 @@ pub struct LeaseRequest {
     pub wait_seconds: u64,
     /// Time without a message or heartbeat after which a lease expires, in seconds: 1 to 300.
     pub lease_seconds: u64,
-    /// The tasks whose handlers are still running in this worker; at most 10 000. For two seconds, a task
-    /// with an open call is reserved for the worker that lists it here. A request that omits this field
-    /// ignores such reservations.
+    /// The tasks whose handlers are still running in this worker; at most 10 000. A task with an unfinished call is reserved
+    /// for two seconds, during which it goes to the worker that lists it here. A request that omits this field ignores such
+    /// reservations.
     pub holding: Option<BTreeSet<TaskId>>,
 }
 
@@ -129,7 +129,7 @@ pub struct LeasedTask {
     pub role: String,
     /// Its job.
     pub job_id: JobId,
-    /// The answer to message 0, which describes the task, if it is ready. That message can then be skipped.
+    /// The task's description (the answer to message 0), if it is ready. The worker can then skip message 0.
     pub begin: Option<Arc<ProtocolLine>>,
 }
 
@@ -167,8 +167,7 @@ pub struct Heartbeat {
 pub struct LostLeases {
     /// The tokens whose leases have ended.
     pub lost: Vec<String>,
-    /// The subset of `lost` whose tasks are expected to continue, so that their handlers may wait for the
-    /// next lease.
+    /// The subset of `lost` whose tasks are expected to continue. Their handlers may wait for the next lease.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub suspended: Vec<String>,
 }

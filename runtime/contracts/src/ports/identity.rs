@@ -72,8 +72,8 @@ pub struct Caller {
     pub role: CallerRole,
     /// The tenant whose jobs and knowledge the caller can access; `None` for all tenants.
     pub tenant: Option<TenantId>,
-    /// Whether the caller is the user whose process holds the data directory. The owner may name any path, because it
-    /// can read that path anyway.
+    /// Whether the caller is the user whose process holds the data directory. This user may name any path in a request,
+    /// because the user can read that path anyway.
     pub is_owner: bool,
     /// Whether it was granted the permission `approver`; see [`Self::may_approve`].
     pub is_approver: bool,

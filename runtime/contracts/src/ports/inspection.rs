@@ -15,7 +15,7 @@ pub trait Inspection: Send + Sync {
     /// Returns the leases, workers, providers, triggers and webhooks that the caller may see.
     fn activity(&self) -> BoxFuture<'_, Result<DaemonActivity, UserError>>;
 
-    /// Returns a citation of a job's brief with the text around it.
+    /// Returns the citation with this number from a job's result, with the source text around it.
     fn citation(&self, job_id: JobId, number: u32) -> BoxFuture<'_, Result<CitedSource, UserError>>;
 
     /// Returns the impact that revoking a signal would have. Changes nothing.
@@ -40,12 +40,12 @@ pub struct SpendingReport {
     pub since: Timestamp,
     /// One row for each day, model and bundle, oldest first.
     pub rows: Vec<BundleSpending>,
-    /// Whether jobs were omitted. At most 200,000 jobs are counted, and at most 2,000 of those that an older
-    /// version ran in a cluster.
+    /// Whether jobs were omitted. At most 200,000 jobs are counted. In a cluster, at most 2,000 jobs that ran on an older
+    /// version of anthill are counted.
     pub is_incomplete: bool,
 }
 
-/// The cost of one bundle's calls of one model on one day.
+/// The amount that one bundle's jobs spent on one model on one day.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BundleSpending {
     /// The bundle; empty for jobs without one.

@@ -16,8 +16,8 @@ use crate::ports::store::ScrubDepth;
 
 /// The interface through which agents and leads use the knowledge base.
 pub trait Knowledge: Send + Sync {
-    /// Pins a snapshot of the current knowledge for a job, and returns it once it is durable. If the job already has a
-    /// snapshot, returns that one.
+    /// Takes a snapshot of the current knowledge and retains it for a job. Returns the snapshot once it is durable. If the
+    /// job already has a snapshot, returns that one.
     fn cut(&self, job_id: JobId) -> BoxFuture<'_, Result<SnapshotRef, KnowledgeError>>;
 
     /// Releases the snapshot of a job that has ended. This is best effort: a snapshot that is not released expires
@@ -42,8 +42,8 @@ pub trait Knowledge: Send + Sync {
         Box::pin(std::future::ready(None))
     }
 
-    /// Returns whether a person has rejected work based on this model reply since the answer cache stored the
-    /// reply.
+    /// Returns whether a person has rejected work that was based on this cached model reply. Only rejections since the reply
+    /// was cached count.
     fn is_reply_rejected(
         &self,
         _tenant: &TenantId,
@@ -101,7 +101,7 @@ pub struct KnowledgeBatch {
     pub issued: Vec<ReceiptRow>,
     /// The IDs of receipts whose runs have ended, each with its encoded conclusion.
     pub concluded: Vec<(ReceiptId, Vec<u8>)>,
-    /// Conclusions that replace earlier ones, even ones in this batch. Missing receipts are ignored.
+    /// Replacements for earlier conclusions, including conclusions in this batch. Missing receipts are ignored.
     pub revised: Vec<(ReceiptId, Vec<u8>)>,
     /// Receipts to delete; missing ones are ignored.
     pub forgotten: Vec<ReceiptId>,
@@ -162,7 +162,7 @@ pub trait KnowledgeStore: Send + Sync {
 pub struct ArchivedFact {
     /// The key of its row.
     pub key: Vec<u8>,
-    /// Its version. Of two facts with one key, the one whose version sorts last is the newer.
+    /// The fact's version. If two facts have the same key, the one whose version sorts last is newer.
     pub version: Vec<u8>,
     /// The value of its row; `None` removes this version and all older ones.
     pub value: Option<Vec<u8>>,
@@ -180,15 +180,14 @@ pub struct ArchiveBatch {
     pub facts: Vec<ArchivedFact>,
     /// The runs whose outcomes are counted in these facts.
     pub outcomes: Vec<(JobId, ReceiptId)>,
-    /// Whether other nodes must read these facts from the archive, because gossip does not carry them. If
-    /// set, the control version is incremented.
+    /// Whether other nodes must read these facts from the archive, because gossip does not carry them. If set, the version
+    /// of the cluster's control data is incremented.
     pub is_announced: bool,
     /// Receipts issued to external agents. They are archived so that any node can count their outcomes.
     pub receipts: Vec<(JobId, ReceiptRow)>,
     /// External agents' receipts to delete.
     pub forgotten: Vec<ReceiptId>,
-    /// If the batch has `receipts`, archived receipts issued before this time are deleted as well, whichever node
-    /// issued them.
+    /// Archived receipts issued before this time are deleted, whichever node issued them. Ignored if `receipts` is empty.
     pub expired_before: Timestamp,
 }
 
@@ -199,8 +198,8 @@ pub trait FactArchive: Send + Sync {
     /// facts. A fact may be returned more than once.
     fn read(&self, cursor: u64) -> StoreFuture<'_, (Vec<ArchivedFact>, u64)>;
 
-    /// Stores a batch, never overwriting a newer version with an older one. Stores nothing and returns `false` if
-    /// another batch has already counted one of its outcomes.
+    /// Stores a batch, never overwriting a newer version of a fact with an older one. Stores nothing and returns `false` if
+    /// another batch has already counted one of this batch's outcomes.
     fn write(&self, batch: ArchiveBatch) -> StoreFuture<'_, bool>;
 
     /// Returns a receipt of an external agent, without its conclusion.

@@ -8,10 +8,11 @@ use serde_json::Value;
 
 use crate::ports::program::Program;
 
-/// The prefix of the arguments that hold a person's answers to a server's questions. An agent cannot set them.
+/// The name prefix of tool arguments that hold a person's answers to a server's questions. An agent cannot set such
+/// arguments.
 pub const ANSWER_PREFIX: &str = "_answer_";
 
-/// The prefix of the error that notifies a model that a server has lost the state of its earlier calls.
+/// The prefix of the error that tells a model that a server has lost the state from the model's earlier calls.
 pub const SESSION_LOST: &str = "session lost";
 
 /// The commands that download a package and run it. `anthill bundle install` does the download.
@@ -28,7 +29,7 @@ pub struct McpServer {
     pub seconds_max: u32,
     /// Maximum time without a result or a report of progress, in seconds.
     pub silence_seconds_max: u32,
-    /// Whether a write for which the server returns an error is known to have changed nothing.
+    /// Whether an error response to a write guarantees that the write changed nothing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub errors_have_no_effect: bool,
     /// Whether the server keeps no state between calls, so that a tenant's jobs can share a connection.

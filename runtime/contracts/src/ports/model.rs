@@ -81,7 +81,7 @@ impl ModelRequest {
         !self.tools.is_empty() && self.settings.tool_choice != Some(ToolChoice::None)
     }
 
-    /// Whether it is the first request of a conversation that replaces an earlier one.
+    /// Whether this request starts a new conversation, in which a summary replaces the earlier messages.
     pub const fn starts_new_conversation(&self) -> bool {
         self.hints.folded_messages > 0 && self.messages.len() == 1
     }
@@ -92,7 +92,8 @@ impl ModelRequest {
 pub struct RequestHints {
     /// Whether later requests will probably extend this one, so that all of it is worth caching.
     pub continues: bool,
-    /// Set if other requests share the tools, the system prompt and this many bytes at the start of the messages' texts.
+    /// The length of the message prefix that this request shares with other requests, in bytes of text. If set, those
+    /// requests also share its tools and system prompt.
     pub shared_bytes: Option<usize>,
     /// The number of messages from earlier conversations that the first message summarizes.
     pub folded_messages: usize,
@@ -185,8 +186,8 @@ impl Message {
     }
 }
 
-/// Opaque state that a provider needs back with its own reply when the conversation continues, such as the reasoning
-/// that led to a tool call, or a signature of it. Nothing else reads it, and it is never sent to another provider.
+/// Opaque state from a provider's reply that must be sent back when the conversation continues, such as the reasoning behind
+/// a tool call or its signature. Only that provider reads it, and it is never sent to another one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProviderState {
     /// The provider, by its name in the configuration.
@@ -195,12 +196,12 @@ pub struct ProviderState {
     pub value: Value,
 }
 
-/// The schema of actions that choose how a job is split into tasks, if its spec leaves that open. Their
-/// arguments name a plan of the bundle: `{"shape":"NAME"}`.
+/// The `schema` of action signals that choose a job's plan if the job's spec does not. Their arguments name a plan of the
+/// bundle: `{"shape":"NAME"}`.
 pub const PLAN_SHAPE_SCHEMA: &str = "plan_shape";
 
-/// The schema of actions that choose the model that a worker calls. Their arguments are `{"model":"PROVIDER/NAME"}`.
-/// The runtime generates them from the models that a job's routing lists.
+/// The `schema` of action signals that choose a worker agent's model. Their arguments are `{"model":"PROVIDER/NAME"}`. The
+/// runtime generates these signals from a job's routing list.
 pub const MODEL_CHOICE_SCHEMA: &str = "model_choice";
 
 /// The lessons that a language model agent may propose in an extra field of its answer. The field is parsed
@@ -263,7 +264,7 @@ pub struct ModelReply {
     /// Breakdown of `cost`.
     #[serde(default, skip_serializing_if = "Billing::is_empty")]
     pub billing: Billing,
-    /// The output limit that was sent, if it is below the request's.
+    /// The output limit that was actually sent, if it was lower than the request's `answer_tokens_max`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub answer_tokens_max: Option<u32>,
     /// Whether the provider accepted the request's schema for enforcement. Never recorded.
@@ -319,7 +320,7 @@ impl ModelReply {
         }
     }
 
-    /// Whether this is a provider's rejection that is relayed to a client of the model endpoint, which may act on it.
+    /// Whether this is a provider's rejection that is relayed to a model endpoint client, so that the client can act on it.
     pub fn is_refusal(&self) -> bool {
         self.raw.as_ref().is_some_and(|raw| raw.refusal.is_some())
     }
@@ -338,8 +339,7 @@ impl ModelReply {
         self.stop == StopReason::Context && self.text.starts_with(codes::PROMPT_TOO_LONG.id)
     }
 
-    /// Whether this is a failed try that was never returned to the requester, and is therefore skipped on
-    /// replay.
+    /// Whether this is a failed try that was never returned to the requester. Such a try is skipped on replay.
     pub fn is_lost(&self) -> bool {
         self.stop == StopReason::Failed && !self.is_refusal()
     }
@@ -357,7 +357,7 @@ impl ModelReply {
 /// further try needs its own reservation, which keeps retries within the budget.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AfterFailure {
-    /// Send the request again. This state must be returned by [`RequestScheduler::retry`] for the next try.
+    /// Send the request again. For the next try, [`RequestScheduler::retry`] must return this state.
     Retry(Retry),
     /// Send it again with its full output limit, because the lowered one truncated the response.
     RetryAtFullLimit,
@@ -444,8 +444,8 @@ pub enum ModelDelta {
 /// Receives the fragments of a streaming response. It must not block.
 pub type DeltaSink = Arc<dyn Fn(ModelDelta) + Send + Sync>;
 
-/// Fair scheduling of one request, so that tenants share a provider. It also gives the provider the context of the job
-/// step that the request belongs to.
+/// Schedules one request, so that tenants share a provider fairly. It also gives the provider information about the job step
+/// that the request belongs to.
 ///
 /// A provider must await [`Self::next`] and [`Self::place`] before each try, because only the provider knows when a try
 /// can be sent. A request must not hold a slot while it waits for its model to become available.
@@ -529,8 +529,7 @@ pub trait ModelProvider: Send + Sync {
     /// Returns the price of one of this provider's models, if it is known.
     fn price(&self, model: &ModelName) -> Option<Price>;
 
-    /// Returns the API that the provider uses for a model. A [`RawRequest`] is passed only to a provider that returns
-    /// one.
+    /// Returns the API that the provider uses for a model. A provider that returns `None` is never passed a [`RawRequest`].
     fn api(&self, _model: &ModelName) -> Option<ModelApi> {
         None
     }
@@ -540,7 +539,7 @@ pub trait ModelProvider: Send + Sync {
         None
     }
 
-    /// Returns the reason why the provider's configuration forbids sending this request's [`RawRequest`], if it does.
+    /// Returns an error message if the provider's configuration forbids sending this request's [`RawRequest`].
     fn objection(&self, _request: &ModelRequest) -> Option<String> {
         None
     }
@@ -573,8 +572,8 @@ pub trait Models: Send + Sync {
     /// Returns the provider that serves this model.
     fn provider(&self, model: &ModelName) -> Result<Arc<dyn ModelProvider>, ModelError>;
 
-    /// Whether calling this model would disclose data that was meant to stay local, because the agent
-    /// addressed a local server at `address` (host and port) but the model is hosted remotely.
+    /// Whether calling this model would disclose data that was meant to stay local. That is the case if the agent addressed
+    /// a local server at `address` (host and port), but the model is hosted remotely.
     fn would_disclose(&self, _address: &str, _model: &ModelName) -> bool {
         false
     }

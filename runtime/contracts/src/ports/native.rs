@@ -30,7 +30,7 @@ pub struct TaskView {
     pub item: Option<Arc<MapItem>>,
     /// The outputs of the tasks that this task depends on, in order.
     pub outputs: Vec<Blob>,
-    /// The parts of the job's documents that were read; empty if the task has its own item.
+    /// Records which of the job's documents were read; empty if the task has its own item.
     pub coverage: Arc<Coverage>,
     /// For a role that proposes changes, the artifact that its work replaces.
     pub target: Option<Blob>,
@@ -53,7 +53,7 @@ pub struct PromptMaterial {
     pub data: Map<String, Value>,
     /// Long content, split into pieces that may be dropped if the prompt gets too long.
     pub pieces: Vec<PromptPiece>,
-    /// The key in `data` of the list that receives the pieces that are not dropped.
+    /// The key in `data` under which the remaining pieces are listed, after any have been dropped.
     pub list: &'static str,
     /// The order in which pieces are dropped.
     pub ranking: PieceRanking,
@@ -183,7 +183,7 @@ pub struct WorkView {
     pub body: Blob,
     /// The document that the work is about, if it is about a single one.
     pub document: Option<DocumentSlice>,
-    /// The parts of the job's documents that were read; empty if the work is about a single document.
+    /// Records which of the job's documents were read; empty if the work is about a single document.
     pub coverage: Arc<Coverage>,
 }
 

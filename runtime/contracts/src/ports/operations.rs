@@ -402,8 +402,8 @@ pub struct FinalizeOutcome {
 pub struct CollectionRequest {
     /// Whether to only report what would be removed.
     pub dry_run: bool,
-    /// To poll for the result of a collection in progress: the `round` from an earlier response. If omitted,
-    /// a new round starts.
+    /// Set this to poll a collection in progress. It is the `round` (the collection's ID) from an earlier response. If
+    /// omitted, a new collection starts.
     pub round: Option<u64>,
 }
 
@@ -420,7 +420,7 @@ pub struct Collection {
     pub bodies: u64,
     /// Uploads that no job has read within the retention period.
     pub uploads: u64,
-    /// Directories of bundle files unpacked for programs and unused since the last collection.
+    /// Directories of bundle files that were unpacked for programs, and that have not been used since the last collection.
     #[serde(default)]
     pub program_folders: u64,
     /// Receipts that have expired or whose jobs no longer exist.
@@ -430,7 +430,8 @@ pub struct Collection {
     pub bytes: u64,
     /// Jobs that would be removed but that a user marked to keep.
     pub kept: u64,
-    /// The round still in progress, if any. The counts are then empty; request this round to get its result.
+    /// The ID of the collection, if it is still in progress. The counts are then empty; repeat the request with this
+    /// `round`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub round: Option<u64>,
 }
@@ -450,9 +451,9 @@ pub struct AuditEntry {
     pub command: String,
     /// The object that was changed.
     pub object: String,
-    /// The result: `done`, the new value, or the error code of a rejection. A change to a job, a node or
-    /// knowledge is logged as `asked` before it starts, and its result is not recorded here, unless it is
-    /// rejected, which adds a second entry.
+    /// The result: `done`, the new value, or the error code of a rejection. A change to a job, a node or the knowledge is
+    /// instead logged as `asked` before it starts. If such a change is rejected, a second entry records that; otherwise its
+    /// result is not logged.
     pub outcome: String,
 }
 
@@ -461,8 +462,8 @@ impl AuditEntry {
     pub const TEXT_CHARS_MAX: usize = 300;
     /// The outcome of a change that is committed together with its entry.
     pub const DONE: &'static str = "done";
-    /// The outcome of an entry that is logged before its change is attempted, because the change is stored
-    /// elsewhere.
+    /// The outcome of an entry that is logged before its change is attempted. Used if the change is stored elsewhere, and so
+    /// cannot be committed together with the entry.
     pub const ASKED: &'static str = "asked";
 
     /// Creates an entry for a caller's action at the given time, in the caller's tenant.

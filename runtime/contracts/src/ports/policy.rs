@@ -98,7 +98,7 @@ impl PolicyRuling {
     }
 }
 
-/// The rules that apply to the jobs of one bundle: the operator's current ones, tightened by the bundle's.
+/// The rules for the jobs of one bundle: the operator's current rules, tightened by the bundle's own rules.
 pub trait Rules: fmt::Debug + Send + Sync {
     /// Decides whether a call may run. It must do no I/O, and must deny the call if a rule fails to evaluate.
     fn decide(&self, facts: &CallFacts<'_>) -> PolicyRuling;
@@ -121,7 +121,7 @@ pub trait Rules: fmt::Debug + Send + Sync {
         None
     }
 
-    /// Whether the operator lets a role or tool of the bundle use an open network in draft mode.
+    /// Whether the operator allows this role or tool of the bundle unrestricted network access in draft mode.
     fn is_safe_in_draft(&self, name: &str) -> bool;
 }
 

@@ -30,15 +30,15 @@ pub struct Program {
     /// Maximum run time, in seconds.
     #[serde(default = "Program::default_seconds_max")]
     pub seconds_max: u32,
-    /// Maximum time between two output lines of a role's program, in seconds, after which it is restarted. If omitted, only
-    /// `seconds_max` applies.
+    /// Maximum time between two output lines of a role's program, in seconds. A program that is silent for longer is
+    /// restarted. If omitted, only `seconds_max` applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silence_seconds_max: Option<u32>,
     /// Input and output format.
     #[serde(default)]
     pub speaks: ProgramIoFormat,
-    /// Environment variables that contain secrets, each with the source from which its value is read when the
-    /// program starts.
+    /// Environment variables that contain secrets, each with the source of its value. The value is read when the program
+    /// starts.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub secrets: BTreeMap<String, SecretRef>,
     /// Permissions and resource limits.
@@ -71,9 +71,9 @@ pub struct Permits {
     pub cpu_seconds: u32,
     /// Whether to refuse to run it on a machine that cannot enforce all of these limits.
     pub strict: bool,
-    /// Whether it may change the permissions, owners, timestamps and extended attributes of every file that
-    /// its user owns. If false, it can change permissions, owners and timestamps only on files that it may
-    /// write, and all other attribute changes fail.
+    /// Whether the program may change the permissions, owners, timestamps and extended attributes of any file that belongs
+    /// to its user. If false, it can change permissions, owners and timestamps only on files that it may write, and all
+    /// other attribute changes fail.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub attributes: bool,
 }
@@ -225,7 +225,7 @@ impl Default for ProgramFiles {
     }
 }
 
-/// The environment variables that are passed to a program: the [task](TASK_VARIABLE), the goal and the name of its
+/// The environment variables that are passed to a program: the [task](TASK_VARIABLE), the goal and the name of the task's
 /// item.
 pub type ProgramEnv = Vec<(Cow<'static, str>, String)>;
 
@@ -301,8 +301,8 @@ pub enum ProcessEvent {
 /// The exit status of a program, with diagnostics.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ProgramExit {
-    /// The exit code; `None` if a signal ended the program, or if it was killed because it kept running after closing
-    /// its stdout.
+    /// The exit code. `None` if a signal ended the program, or if the program closed its stdout but kept running and was
+    /// killed.
     pub code: Option<i32>,
     /// The signal that ended the program.
     pub signal: Option<i32>,

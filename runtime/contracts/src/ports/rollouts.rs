@@ -19,16 +19,15 @@ use crate::ports::clock::Timestamp;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RolloutRequest {
-    /// The new version. For a pushed bundle, this is its number, which defaults to the newest. For a bundle
-    /// that the operator has listed in the configuration, it is the name under which the new directory is
-    /// listed.
+    /// The new version. For a pushed bundle, this is the version number, which defaults to the newest. For a bundle in the
+    /// operator's configuration, it is the configured name of the new version's directory.
     pub candidate: Option<String>,
     /// Percentage of new jobs to shadow before any live job runs on the candidate; null to skip the shadow
     /// stage.
     pub shadow_percent: Option<u8>,
     /// The budget of all shadows, in US dollars.
     pub shadow_usd: Usd,
-    /// For a bundle that the operator has listed: the tenants whose jobs all run on the candidate first.
+    /// For a bundle in the operator's configuration: the tenants whose jobs all move to the candidate before any others do.
     pub tenants: BTreeSet<TenantId>,
     /// Increasing percentages of new jobs, each from 1 to 99. After the last one, the candidate gets all jobs.
     pub steps: Vec<u8>,
@@ -36,8 +35,8 @@ pub struct RolloutRequest {
     pub jobs: u32,
     /// Percentage by which the candidate's cost per success may exceed the stable version's.
     pub cost_tolerance_percent: u32,
-    /// Maximum time that a stage waits for its unfinished jobs, counted from when `jobs` jobs have started.
-    /// Jobs that take longer count as failures.
+    /// Maximum time that a stage waits for its unfinished jobs. The wait begins once the number of started jobs reaches
+    /// `jobs`. Jobs that take longer count as failures.
     pub wait: Millis,
 }
 
@@ -60,16 +59,16 @@ impl Default for RolloutRequest {
     }
 }
 
-/// A stage of a rollout, defined by the jobs that the candidate gets.
+/// A stage of a rollout. It determines which jobs run on the candidate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "Stage")]
 pub enum RolloutStage {
-    /// Hidden drafts of this percentage of new jobs.
+    /// This percentage of new jobs is shadowed by hidden drafts on the candidate.
     Shadow(u8),
     /// All new jobs of these tenants.
     Tenants(BTreeSet<TenantId>),
-    /// This percentage of new jobs, and all new jobs of an earlier stage's tenants.
+    /// This percentage of new jobs, plus all new jobs of the tenants in an earlier `Tenants` stage.
     Share(u8),
 }
 
@@ -120,7 +119,7 @@ impl RolloutState {
     }
 }
 
-/// Sums over the jobs of one version.
+/// Totals for the jobs that ran on one version of a bundle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Tally")]
 pub struct RolloutTally {
@@ -223,8 +222,8 @@ impl RollbackTrigger {
 pub struct RollbackEvidence {
     /// The criterion.
     pub trigger: RollbackTrigger,
-    /// The strength of the evidence, starting at 1. At 100 the candidate is rolled back, which happens to an
-    /// equally good candidate with a probability of at most 1%.
+    /// The strength of the evidence, starting at 1. At 100 the candidate is rolled back. A candidate that is as good as the
+    /// stable version reaches 100 with a probability of at most 1%.
     pub value: f64,
 }
 
@@ -236,19 +235,18 @@ impl RollbackEvidence {
     pub const DOUBT: f64 = 20.0;
 }
 
-/// The maximum amount by which the candidate's failure rate may exceed the stable version's for a rollout to advance
-/// automatically.
+/// A rollout advances automatically only if the candidate's failure rate exceeds the stable version's by at most this much.
 const FAILURES_TOLERANCE: f64 = 0.1;
 
 /// The latest rollout of a bundle.
 // This type is stored, so new fields need a default.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Rollout {
-    /// The ID by which the provenance of its jobs refers to the rollout.
+    /// The rollout's ID, which its jobs record in their provenance.
     pub rollout_id: Digest,
     /// The name by which jobs refer to the bundle.
     pub bundle: String,
-    /// The tenant that pushed the bundle; null for one that the operator has listed.
+    /// The tenant that pushed the bundle; null for a bundle in the operator's configuration.
     pub tenant: Option<TenantId>,
     /// The version that was in use at the start.
     pub stable: String,
@@ -256,23 +254,23 @@ pub struct Rollout {
     pub candidate: String,
     /// Its state.
     pub state: RolloutState,
-    /// Why it ended. While it is active, this is empty unless the candidate's scores are worse.
+    /// Why the rollout ended. While the rollout is active, this is empty unless the candidate's scores are worse.
     pub why: String,
     /// Its stages. The last one is always a share of 100%.
     pub stages: Vec<RolloutStage>,
     /// Position of the current stage, starting at 0.
     pub stage: usize,
-    /// Number of the candidate's jobs that have ended in this stage.
+    /// Number of jobs on the candidate that have finished during this stage.
     pub stage_jobs: u32,
-    /// Number of the candidate's jobs that must end in this stage before the rollout can advance automatically.
+    /// Number of jobs on the candidate that must finish during this stage before the rollout can advance automatically.
     pub stage_jobs_needed: u32,
     /// Percentage by which the candidate's cost per success may exceed the stable version's.
     pub cost_tolerance_percent: u32,
     /// The budget of all shadows, in US dollars.
     pub shadow_usd: Usd,
-    /// The stable version's jobs, over all stages after the shadow.
+    /// Totals for the jobs on the stable version, in all stages except the shadow stage.
     pub of_stable: RolloutTally,
-    /// The candidate's jobs, over all stages after the shadow.
+    /// Totals for the jobs on the candidate, in all stages except the shadow stage.
     pub of_candidate: RolloutTally,
     /// The evidence against the candidate, by trigger.
     pub evidence: Vec<RollbackEvidence>,
@@ -286,7 +284,7 @@ pub struct Rollout {
     /// The number of jobs that the stage waits for.
     #[serde(default)]
     pub awaited_jobs: usize,
-    /// The baseline for the tenants that get the candidate first: their latest jobs from before the rollout.
+    /// The baseline for a `Tenants` stage: totals for the last jobs that those tenants ran before the rollout.
     #[serde(default)]
     pub of_earlier: RolloutTally,
 }
@@ -369,7 +367,7 @@ impl Rollout {
 pub struct ShadowSide {
     /// The job.
     pub job_id: JobId,
-    /// Its status. A shadow that would pause for a person, its budget or its model is cancelled.
+    /// The job's status. A shadow is cancelled instead of pausing to wait for a person, a larger budget or its model.
     pub status: JobStatus,
     /// Its statistics, as a tally of one job.
     pub tally: RolloutTally,

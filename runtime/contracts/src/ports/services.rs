@@ -95,17 +95,17 @@ pub struct CallerServices {
     pub upkeep: Arc<dyn MaintenanceControl>,
     /// Manages the fleet of daemons that share knowledge.
     pub fleet: Arc<dyn FleetControl>,
-    /// The paths that a server replaces in its responses to this caller.
+    /// The local paths that a server hides in its responses to this caller.
     pub private_paths: Arc<[PrivatePath]>,
 }
 
 /// A file or directory on the daemon's machine, and the name that a caller sees in its place.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PrivatePath {
-    /// The absolute path. Each `/*` at its end matches one more component.
+    /// The absolute path. Each trailing `/*` is a wildcard for one path component.
     pub path: String,
-    /// The replacement, such as the name under which the operator has listed the path. A `*` in it expands to
-    /// the last matched path component.
+    /// The replacement, such as the path's name in the operator's configuration. A `*` in the replacement expands to the
+    /// last matched path component.
     pub name: String,
     /// Whether the path is common enough to occur in text that users write. If so, it is not replaced in such
     /// text.
@@ -143,8 +143,8 @@ pub trait ServiceProvider: Send + Sync {
         ))))
     }
 
-    /// Resolves when the cluster's database is unavailable, so that a change in flight cannot finish soon,
-    /// and yields the error to report. The default never resolves.
+    /// Resolves with the error to report once the cluster's database is unavailable, because a change in flight then cannot
+    /// finish soon. The default never resolves.
     fn outage(&self) -> BoxFuture<'static, UserError> {
         Box::pin(std::future::pending())
     }
@@ -156,8 +156,8 @@ pub struct JobView {
     /// The job's state according to its journal.
     #[serde(flatten)]
     pub row: JobRow,
-    /// Whether a lead is running the job or a daemon is about to start one. A running job without a lead was orphaned by a
-    /// process that died.
+    /// Whether a lead is running the job, or a daemon is about to start one. If this is false for a job whose status is
+    /// `running`, the job's process has died.
     pub is_led: bool,
     /// Whether the job waits for a job slot or a suitable node; absent if it does not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -238,8 +238,8 @@ pub trait JobReads: Send + Sync {
     /// them requires access to all tenants.
     fn verify(&self, job_id: Option<JobId>) -> PortFuture<'_, AuditReport>;
 
-    /// Streams the job's frames from `from_seq`, then live updates until the current or imminent run ends. If there is
-    /// no such run, the stream ends with the job's current status.
+    /// Streams the job's frames from `from_seq`, and then live updates until the job pauses or ends. If the job is neither
+    /// running nor about to run, the stream ends with the job's current status.
     fn watch(&self, job_id: JobId, from_seq: u64) -> PortFuture<'_, JobUpdates>;
 
     /// Returns a batch of a table's rows, with their results so far. Batches are numbered from 0.
@@ -398,9 +398,8 @@ pub trait KnowledgeControl: Send + Sync {
     /// Chooses lessons for the task of an external agent, and issues a receipt.
     fn recall(&self, query: RecallQuery) -> PortFuture<'_, RecallResponse>;
 
-    /// Like [`Self::recall`], for a call of the model endpoint. If the earlier response with the given digest
-    /// has a receipt, that receipt and its lessons are reused. Erasing any of the given end users also erases
-    /// the receipt.
+    /// Like [`Self::recall`], for a call of the model endpoint. The digest identifies an earlier response. If that response
+    /// has a receipt, the receipt and its lessons are reused. Erasing any of the given end users also erases the receipt.
     fn recall_for_call(
         &self,
         query: RecallQuery,
@@ -499,8 +498,8 @@ pub trait BundleControl: Send + Sync {
 
 /// Admission control for jobs: resolves and authorizes a job's tenant, inputs, bundle and models for a caller.
 pub trait JobAdmission: Send + Sync {
-    /// Returns the spec to submit. Unless the caller owns the process, each input must resolve to a folder that the
-    /// operator has listed or to an upload of the caller's tenant; any other path is rejected. Blocks on disk I/O.
+    /// Returns the spec to submit. Unless the caller is the user who runs this process, each input must be in a folder from
+    /// the operator's configuration or in an upload of the caller's tenant. Any other path is rejected. Blocks on disk I/O.
     fn admit(&self, caller: &Caller, spec: JobSpec) -> Result<JobSpec, UserError>;
 
     /// Checks that an admitted job may resume. Fails if its tenant has since lost access to its inputs or bundle.

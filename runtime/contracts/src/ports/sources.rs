@@ -23,7 +23,6 @@ use crate::job::workspace::WorkspaceSpec;
 /// continues with the next match.
 pub const QUOTE_RANGE_BYTES_MAX: u64 = 8 * 1024;
 
-/// Maximum number of skipped files that an error names.
 const NAMED_FILES_MAX: usize = 3;
 
 /// The inputs of one job. For a PDF, Office or email file, all bytes and offsets refer to its extracted text.
@@ -76,7 +75,7 @@ pub trait InputSources: Send + Sync {
         false
     }
 
-    /// Whether `include` and `exclude` select a path in the input directory, and the path is not a job's output.
+    /// Whether a path in the input directory matches the `include` and `exclude` filters and is not the output of a job.
     fn selects(&self, _path: &str, _is_directory: bool) -> bool {
         false
     }

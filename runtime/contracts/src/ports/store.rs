@@ -238,8 +238,8 @@ pub trait ReadModels: Close + Send + Sync {
     /// Counts the calls that are waiting for a person, by tenant. The latest changes may be missing.
     fn open_calls(&self) -> BoxFuture<'_, Result<BTreeMap<TenantId, OpenCallCounts>, StoreError>>;
 
-    /// Returns each tenant's model costs since `since`, which is the start of an hour. Within the current month, this
-    /// includes removed jobs. Tenants that have spent nothing in that time are omitted.
+    /// Returns each tenant's model costs since `since`, which must be the start of an hour. Costs in the current month
+    /// include those of removed jobs. Tenants that have spent nothing in that time are omitted.
     fn spent(&self, since: Timestamp) -> BoxFuture<'_, Result<BTreeMap<TenantId, ModelCosts>, StoreError>>;
 
     /// Returns one tenant's entry of [`Self::spent`].
@@ -275,8 +275,8 @@ pub type OpenJobs = BTreeMap<(TenantId, Option<ReasonCode>), u64>;
 pub struct ModelCosts {
     /// The cost based on usage that providers reported.
     pub known: Amount,
-    /// The cost that was charged at its upper bound. A step with no journaled end is included from the time
-    /// at which its request was sent.
+    /// The cost that was charged at its upper bound. This includes any step whose request was sent, but whose end is not in
+    /// the journal.
     pub unknown: Amount,
 }
 
@@ -505,8 +505,7 @@ impl JobRow {
         Some(self.provenance.as_ref()?.parent.as_ref()?.job_id)
     }
 
-    /// Returns the error code for the reason why the job ended or paused, which indicates what to do; `None` if the job
-    /// succeeded.
+    /// Returns an error code that says why the job ended or paused, and what to do about it; `None` if the job succeeded.
     pub fn code(&self) -> Option<&'static Code> {
         match (self.status, self.reason) {
             (JobStatus::Succeeded, _) => None,
@@ -548,8 +547,8 @@ impl JobRow {
     }
 }
 
-/// The score of a job: based on known answers if any of its documents has them, otherwise on the checks. Tasks that ran
-/// without knowledge are totalled separately for comparison.
+/// The score of a job. It is based on known answers if any of the job's documents has them, and on the checks otherwise.
+/// Tasks that ran without knowledge are totalled separately for comparison.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct JobScore {
     /// Whether the score is based on known answers.

@@ -84,8 +84,8 @@ impl ToolSpec {
         !self.effect.writes()
     }
 
-    /// Returns the name and value of the task attribute that identifies this exact tool definition. Tasks
-    /// that are offered the tool have the attribute, and lessons about the tool require it.
+    /// Returns the name and value of a task attribute that identifies this exact tool definition. Every task that is offered
+    /// the tool has the attribute, and a lesson about the tool applies only to such tasks.
     pub fn attribute(&self) -> (String, String) {
         let schema = self.schema.to_string();
         let digest = Digest::of_parts([&self.name, &self.description, &schema].map(String::as_bytes));
@@ -135,12 +135,12 @@ pub struct BundleTool {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Repeats {
-    /// A model's identical calls are the same write, unless another write or an edit came between them.
+    /// Identical calls by a model count as one write, unless another write or a workspace edit came between them.
     #[default]
     Equal,
     /// Calls within one attempt and round are always separate writes.
     Allowed,
-    /// All calls of a job and its live forks with equal values for these arguments are the same write.
+    /// Calls count as one write if they have equal values for these arguments, across a job and its non-draft forks.
     Once(Vec<String>),
 }
 
@@ -171,18 +171,18 @@ impl Repeats {
     }
 }
 
-/// A condition on the JSON result of a call, for receivers that report failures with a success status.
+/// A success condition on a call's JSON result. Needed for services that return a success status even if the call failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Success {
     /// JSON pointer to a value of the result, such as `/ok`.
     pub at: String,
-    /// The value that indicates success. By default, any value except `false`, `"false"`, `null`, 0 or an empty one. If
-    /// set to `false`, only these values or a missing one.
+    /// The value that indicates success. By default, every value does except the falsy ones: `false`, `"false"`, `null`, 0
+    /// and empty values. If this is `false`, success is indicated by a falsy or missing value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub is: Option<Value>,
-    /// With `is`, the values that mean that nothing was changed. Any other value, such as `pending`, leaves the outcome
-    /// unknown.
+    /// The values that mean that the call changed nothing; used together with `is`. Any value that matches neither, such as
+    /// `pending`, leaves the outcome unknown.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refused: Vec<Value>,
 }
@@ -208,7 +208,7 @@ impl Success {
 pub struct ToolKey {
     /// The header of an HTTP tool, or the environment variable of a program.
     pub name: String,
-    /// The time for which the receiver remembers a key; set for the class `idempotent_write`.
+    /// How long the receiving service remembers an idempotency key. Set for tools of the class `idempotent_write`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lifetime: Option<Millis>,
 }
@@ -310,7 +310,7 @@ pub enum ToolRun {
     Mcp(McpCall),
     /// Returns one of these skill files, which are keyed by `SKILL/PATH`.
     SkillText(BTreeMap<String, String>),
-    /// Runs a skill's script. The program supplies the limits, and its command is built for each call.
+    /// Runs a skill's script. The `Program` supplies only the limits, because the command is built for each call.
     SkillScript(Program),
     /// Applies the patch of the job's workspace to this directory.
     ApplyPatch(PathBuf),
@@ -387,7 +387,7 @@ impl BundleTool {
         }
     }
 
-    /// Returns the content address that pins the tool: a hash of its name, its whole definition and its bundle's files.
+    /// Returns the tool's content address: a hash of its name, its whole definition and its bundle's files.
     pub fn address(&self, name: &str, files: &ProgramFiles) -> Digest {
         let told = serde_json::to_vec(self).unwrap_or_default();
         Digest::of_parts([name.as_bytes(), &told, files.address.as_bytes()])
@@ -416,8 +416,8 @@ impl BundleTool {
         }
     }
 
-    /// Returns `arguments` without the fields that hold a person's answers to an MCP server, which the tool's
-    /// schema does not describe.
+    /// Returns `arguments` without the fields that hold a person's answers to an MCP server. The tool's schema does not
+    /// describe those fields.
     pub fn declared<'a>(&self, arguments: &'a Value) -> Cow<'a, Value> {
         let mut arguments = Cow::Borrowed(arguments);
         if matches!(self.run, ToolRun::Mcp(_))
@@ -476,8 +476,8 @@ pub struct ToolOutput {
     /// Whether the outcome is unknown, because the response was lost or timed out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unknown: bool,
-    /// A job-level failure that prevents every agent from calling the tool, such as a missing secret. The job pauses
-    /// and repeats the call when it resumes, so such an output is never journaled.
+    /// Set if a job-level failure, such as a missing secret, prevents every agent from calling the tool. Such an output is
+    /// never journaled, because the job pauses and repeats the call when it resumes.
     #[serde(skip)]
     pub hindrance: Option<ReasonCode>,
     /// A question that a person must answer before the call can be made. Such an output is never journaled.
@@ -493,8 +493,8 @@ pub struct ToolOutput {
     /// A remark by the runtime, such as that an approver edited the arguments.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
-    /// Whether this output replaces an earlier unknown outcome of the same call. That outcome ended the
-    /// calling program's previous run.
+    /// Whether this output replaces an earlier output of the same call, whose outcome was unknown. The calling program
+    /// stopped after that earlier output, and has repeated the call.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_repeat: bool,
 }
@@ -548,7 +548,7 @@ pub struct TaskProperties {
     pub tenant: TenantId,
     /// The kind of task, if known.
     pub scope: Option<ScopePath>,
-    /// The task's attributes, which are the same ones that signal triggers may require.
+    /// The task's attributes. They are the same attributes that a signal's `Trigger` may require.
     pub state: BTreeMap<String, String>,
 }
 

@@ -23,7 +23,7 @@ pub trait Workspace: Send + Sync {
     /// Returns an independent copy with these changes applied in order.
     fn branch(&self, changes: &[Blob]) -> Result<Arc<dyn Workspace>, AgentFailure>;
 
-    /// Merges a task's `own` changes onto the changes of `others`, line by line. Both are relative to this copy.
+    /// Rebases a task's `own` changes onto other tasks' changes (`others`), line by line. Both are relative to this copy.
     fn rebase(&self, own: &[Blob], others: &[Blob]) -> Result<RebaseOutcome, AgentFailure>;
 
     /// Returns the diff against the job's original files, in the format of `git apply`.
@@ -56,7 +56,7 @@ pub trait Workspace: Send + Sync {
 pub struct WorkspaceCommandConfig {
     /// The limits and permissions of `bash`, if they are not the defaults.
     pub bash: Option<Program>,
-    /// The original directory. Programs run at its path, and may read its installed dependencies.
+    /// The original input directory. Programs see their copy at this path, and may read the dependencies installed there.
     pub origin: Option<PathBuf>,
     /// Whether programs may also read the directory's other ignored files.
     pub reads_ignored: bool,
@@ -102,7 +102,7 @@ pub enum ApplyPatchError {
 /// A temporary directory, which is removed when this is dropped.
 pub type WorkDirectory = Box<dyn AsRef<Path> + Send + Sync>;
 
-/// A workspace copy as its programs see it, in their own namespaces. No path contains a symlink.
+/// The file system layout in which sandboxed programs see a workspace copy. None of its paths contains a symlink.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SandboxView {
     /// The copy, which receives all changes.
@@ -111,7 +111,8 @@ pub struct SandboxView {
     pub state: PathBuf,
     /// The path at which programs find the copy.
     pub path: PathBuf,
-    /// If set, the real directory at `path` shows through the copy, except where this overlay layer has a whiteout.
+    /// An overlay layer. If set, the real directory at `path` is visible beneath the copy, except where this layer has a
+    /// whiteout.
     pub mask: Option<PathBuf>,
 }
 
@@ -122,9 +123,9 @@ pub const WITHOUT_VIEW: &str = "commands run in a copy at another path, without 
 /// A failure to start a program in a [`SandboxView`].
 #[derive(Debug)]
 pub enum StartError {
-    /// The view cannot be created, for this reason.
+    /// The `SandboxView` cannot be created, for this reason.
     NoView(String),
-    /// The program would not start without a view either.
+    /// The program would also fail to start without a `SandboxView`.
     Failed(AgentFailure),
 }
 
@@ -164,7 +165,7 @@ pub trait WorkspacePrograms: Send + Sync {
         variables: &ProgramEnv,
     ) -> Result<Box<dyn Process>, AgentFailure>;
 
-    /// Starts a program in a view. The view's path is passed in its environment.
+    /// Starts a program in a `SandboxView`, whose `path` is passed in the program's environment.
     fn start_in_view(
         &self,
         _: &SandboxView,

@@ -20,7 +20,7 @@ pub struct Children {
     pub of: BTreeMap<TaskId, Arc<Child>>,
     /// The tasks whose child has not ended.
     pub open: BTreeSet<TaskId>,
-    /// For each task in `open`, a map from each calling task in its child to that caller's current relay task.
+    /// The current relay tasks. Keyed by the task in `open`, and then by the calling task in that task's child job.
     pub relays: BTreeMap<TaskId, BTreeMap<TaskId, TaskId>>,
     /// The latest call of each relay task, and the number of the step that makes it.
     calls: BTreeMap<TaskId, (Arc<RelayedCall>, usize)>,
@@ -34,8 +34,8 @@ impl Children {
         self.calls.get(&relay).map(|(call, _)| call)
     }
 
-    /// Returns the earliest deadline of the relayed calls that a task's paused child is waiting for. The
-    /// child must resume at that time to cancel the caller.
+    /// Returns the earliest deadline among the relayed calls that the paused child job of `task_id` is waiting for. The
+    /// child must resume at that time, so that it can cancel the calling task.
     pub fn deadline(&self, task_id: TaskId) -> Option<Timestamp> {
         let ChildPhase::Paused(relays) = &self.of.get(&task_id)?.phase else {
             return None;
@@ -91,7 +91,7 @@ impl JobState {
         self.tasks.get(&relay)?.steps.get(*seq)
     }
 
-    /// Whether a relay task is the one for its caller's latest run, in a child that has not ended.
+    /// Whether `relay` is its caller's current relay task. Always `false` once the child job has ended.
     pub fn is_current_relay(&self, relay: TaskId) -> bool {
         let current = || {
             self.children
@@ -102,7 +102,8 @@ impl JobState {
         current() == Some(&relay)
     }
 
-    /// Whether a relay task is waiting for its caller's next call, or a task's child is waiting for its relay tasks.
+    /// For a relay task: whether it awaits its caller's next call. For any other task: whether its child job awaits relay
+    /// tasks.
     pub(super) fn awaits_relay(&self, task_id: TaskId) -> bool {
         if self.relayed_step(task_id).is_some() {
             return self.is_current_relay(task_id);

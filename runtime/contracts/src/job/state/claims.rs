@@ -9,7 +9,7 @@ use super::JobTasks;
 use crate::id::TaskId;
 use crate::job::task::TaskStatus;
 
-/// The latest claim on each name: the claiming task, and the number of times it had been reopened at that point.
+/// The latest claim on each name, as the claiming task and that task's reopen count at the time of the claim.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkClaims(BTreeMap<String, (TaskId, u32)>);
 
@@ -23,7 +23,6 @@ impl WorkClaims {
         (!has_given_up && task.base().times == times).then_some(task_id)
     }
 
-    /// Records a claim.
     pub(super) fn grant(&mut self, name: &str, task_id: TaskId, tasks: &JobTasks) {
         let times = tasks.get(&task_id).map_or(0, |task| task.base().times);
         self.0.insert(name.to_owned(), (task_id, times));

@@ -1,4 +1,4 @@
-//! Tracks the point in its parent's history at which each subtask was created.
+//! Tracks how far the parent task had progressed when each subtask was created.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use super::JobState;
 use crate::id::TaskId;
 use crate::job::event::JobEvent;
 
-/// The point in its parent's history at which a subtask was created.
+/// How far the parent task had progressed when a subtask was created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Delegation {

@@ -1,5 +1,5 @@
-//! An incremental index of a job's failed tasks and tool calls, so that building the job's row costs the same
-//! regardless of their number.
+//! An incremental index of a job's failed tasks and tool calls. It keeps the cost of building a `JobRow` independent of the
+//! number of failures.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ pub(super) struct FailureIndex {
     /// Positions of failed tasks, by the position of their node.
     tasks: BTreeMap<usize, BTreeSet<usize>>,
     tools: BTreeMap<String, ToolFailures>,
-    /// The length of the effect ledger when each task was last reopened, by task position.
+    /// For each reopened task (by position), the length of the effect ledger at the time that it was last reopened.
     redone_at: BTreeMap<usize, usize>,
 }
 
@@ -139,8 +139,8 @@ impl JobState {
         self.failures.summary(self)
     }
 
-    /// Returns the first reason that a task's work is incomplete: a failed subtask, a failed call or an unsent write in
-    /// its tree.
+    /// Returns the first reason why the work of a task or its subtasks is incomplete: a failed subtask, a failed call or an
+    /// unsent write.
     pub fn incomplete_reason(&self, task_id: TaskId) -> Option<String> {
         let mut subtasks = self
             .delegations
@@ -150,7 +150,7 @@ impl JobState {
             .or_else(|| subtasks.find_map(|(subtask, _)| self.incomplete_reason(subtask)))
     }
 
-    /// Whether a subtask belongs to work that has been reopened since.
+    /// Whether a subtask is left over from before one of its ancestors was reopened.
     fn is_superseded(&self, task_id: TaskId) -> bool {
         self.parent_of(task_id)
             .zip(self.delegation(task_id))

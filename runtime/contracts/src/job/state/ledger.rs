@@ -50,7 +50,7 @@ pub struct LedgerEntry {
     pub settled_by: Option<String>,
     /// Number of times the call was prepared for sending.
     pub sends: u32,
-    /// The time of the first send since the call was last known to have had no effect.
+    /// The time at which the call was first sent. Sends that are known to have had no effect do not count.
     pub sent_at: Option<Timestamp>,
     /// Digest of the tool's result text.
     pub result: Option<Digest>,
@@ -84,8 +84,8 @@ impl LedgerEntry {
         matches!(self.state, CallState::Done) && self.effect.writes()
     }
 
-    /// Whether the call prevents automatic retries: it is an irreversible write in effect that no person has
-    /// acknowledged.
+    /// Whether the call prevents automatic retries. This is true of an irreversible write that took effect, was not undone,
+    /// and has not been acknowledged by a person.
     pub const fn forbids_retry(&self) -> bool {
         self.is_in_effect() && matches!(self.effect, EffectClass::Irreversible) && !self.is_acknowledged
     }
@@ -215,7 +215,7 @@ pub struct EffectLedger {
     /// Entry positions by deduplication key. An entry stays listed under every key that it has had.
     #[serde(default)]
     by_once: BTreeSet<(Digest, usize)>,
-    /// The number of ledger entries when each task last edited its workspace.
+    /// For each task, the length of the ledger at the time that the task last edited its workspace.
     #[serde(default)]
     edits: BTreeMap<TaskId, usize>,
 }
@@ -297,7 +297,6 @@ impl EffectLedger {
         self.changed.clear();
     }
 
-    /// Applies an event that concerns a call.
     pub(super) fn apply(&mut self, event: &JobEvent) {
         match event {
             JobEvent::CallDecided { task_id, call } => {
@@ -373,7 +372,7 @@ impl EffectLedger {
         }
     }
 
-    /// Records that a person has requested a redo, knowing which writes have taken effect.
+    /// Marks the writes sent by earlier work as acknowledged, because a person who knows about them has requested a redo.
     pub(super) fn acknowledge(&mut self) {
         for entry in &mut self.entries {
             entry.is_acknowledged = entry.sends > 0 && entry.is_earlier;

@@ -8,7 +8,6 @@ use crate::job::budget::Amount;
 use crate::job::step::{StepKind, StepRecord};
 use crate::ports::model::{Billing, ModelWarning};
 
-/// Maximum number of distinct warnings stored per job.
 const WARNINGS_MAX: usize = 16;
 
 /// A task's switch from an unavailable model to its fallback.
@@ -16,7 +15,7 @@ const WARNINGS_MAX: usize = 16;
 pub(super) struct Fallback {
     from: ModelName,
     to: ModelName,
-    /// Whether the switch applies only to the critic, so that the worker keeps the model of its conversation.
+    /// Whether only the critic switched. The worker agent then continues its conversation with the same model.
     is_critics: bool,
     /// Whether the fallback has responded. Until it has, a resumed task tries the original model again.
     pub(super) has_responded: bool,
@@ -47,7 +46,7 @@ impl TaskState {
         warnings.any(|warning| matches!(warning, ModelWarning::LoweredLimitReached { .. }))
     }
 
-    /// Whether a fallback or a truncated prompt makes the task's work unrepresentative of the chosen model.
+    /// Whether the work is unrepresentative of the chosen model, because a fallback was used or `is_truncated` is set.
     pub fn is_impaired(&self) -> bool {
         self.is_truncated || !self.fallbacks.is_empty()
     }

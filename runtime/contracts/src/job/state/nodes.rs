@@ -169,7 +169,6 @@ impl JobState {
         changed
     }
 
-    /// Appends tasks to a map.
     pub(super) fn grow_map(&mut self, name: &str, items: &[Arc<MapItem>]) -> Vec<usize> {
         let Some(index) = self.node_index(name) else {
             return Vec::new();

@@ -1,5 +1,5 @@
-//! Questions that tasks have asked people. The question itself is in the plan, and whether it is open is derived from
-//! its task.
+//! Questions that tasks have asked people. A question's text is in the plan, and its task's state determines whether it is
+//! open.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Reopened tasks: the point at which their current work starts, and which dependents become outdated.
+//! Reopening (restarting) tasks: separates a task's current work from its earlier work, and marks dependents as outdated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::job::plan::{MapItem, NodeKind, Plan};
 use crate::job::step::StepRecord;
 use crate::job::task::{ReasonCode, TaskStatus};
 
-/// The point in a task's recorded history at which its current work starts.
+/// The boundary in a task's history between its earlier work and its current work, which starts when it is reopened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkBaseline {
     /// Number of times the task was reopened.
@@ -155,8 +155,8 @@ impl JobState {
         }
     }
 
-    /// Whether a node produces work of its own, as opposed to listing the inputs. Changes to documents are
-    /// propagated separately to the tasks that read them.
+    /// Whether a plan node produces work of its own, as opposed to listing the job's documents. A listing is treated
+    /// differently because changes to documents are propagated separately to the tasks that read them.
     fn produces_work(&self, index: usize) -> bool {
         let node = self.plan.as_ref().and_then(|plan| plan.nodes.get(index));
         node.is_some_and(|node| !node.lists_inputs())
@@ -187,10 +187,10 @@ impl JobState {
         }
     }
 
-    /// Marks each task of a node as outdated. Tasks are reopened one at a time, so a job that pauses halfway can resume
-    /// with the rest.
+    /// Marks each task of a node as outdated. The mark is per task because tasks are reopened one at a time, and a job that
+    /// pauses halfway must resume with the rest.
     ///
-    /// A map is only marked for its list to be evaluated again, because each of its tasks depends on just one item.
+    /// For a map, only the item list is marked for re-evaluation, because each of its tasks depends on just one item.
     fn mark_outdated(&mut self, index: usize) {
         let is_map = self
             .plan

@@ -20,9 +20,8 @@ pub struct RowsState {
     pub retries: u32,
     /// Whether a retry has changed the model.
     pub has_other_model: bool,
-    /// The spec with which all rows first ran, if a different model is retrying the failed ones. Retried
-    /// results are cached under this spec, so that repeating the original command does not pay for them
-    /// again.
+    /// The job's original spec, if the failed rows are being retried with a different model. Their results are cached under
+    /// this spec, so that repeating the original command does not pay for them again.
     pub first_pass: Option<Arc<JobSpec>>,
     of_children: RowCounts,
 }
@@ -113,8 +112,8 @@ impl JobState {
         }
     }
 
-    /// Adds a child's progress since its last report. A new child for a batch takes over the failed rows of the
-    /// previous one.
+    /// Adds the progress that a child job has made since its last report. If a new child job retries a batch, its count of
+    /// failed rows replaces the previous child's.
     pub(super) fn add_batch_progress(&mut self, task_id: TaskId, child: &Child) {
         let progress = |child: Option<&Child>| {
             child

@@ -24,7 +24,6 @@ impl Scores {
         all.into_iter().find(|score| score.tasks() > 0)
     }
 
-    /// Records which of the job's documents have known answers.
     pub(super) fn set_known_answers(&mut self, spec: &JobSpec) {
         let known = spec
             .review
@@ -34,7 +33,7 @@ impl Scores {
         self.answered = known.map(|answer| answer.document.clone()).collect();
     }
 
-    /// Returns the evidence class for a task that reads the document at `path`, or no document.
+    /// Returns `Test` if `path` is a document with known answers, and `Verifier` otherwise.
     pub(super) fn evidence_class(&self, path: Option<&str>) -> EvidenceClass {
         if path.is_some_and(|path| self.answered.contains(path)) {
             EvidenceClass::Test

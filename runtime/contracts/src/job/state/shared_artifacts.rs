@@ -15,9 +15,9 @@ use crate::job::wait::WaitRequest;
 pub struct SharedArtifacts {
     /// The artifacts by name.
     pub named: BTreeMap<String, SharedArtifact>,
-    /// For each change key, the authors of its changes, each with the value of `restarts` at the time.
+    /// The tasks that made each change, by the change's key. Each is paired with the value of `restarts` at the time.
     authors: BTreeMap<ToolCallId, Vec<(TaskId, u64)>>,
-    /// The value of `restarts` after each task's latest restart.
+    /// For each task, the value of `restarts` just after the task last restarted.
     restarted: BTreeMap<TaskId, u64>,
     restarts: u64,
 }
@@ -37,12 +37,12 @@ impl SharedArtifacts {
         TaskId::derive(job_id, "#blackboard", None)
     }
 
-    /// Returns the authors of the changes with this key, each with the job's restart count at the time of the change.
+    /// Returns the tasks that made a change with this key. Each is paired with the job's count of task restarts at the time.
     pub fn authors(&self, key: ToolCallId) -> &[(TaskId, u64)] {
         self.authors.get(&key).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether a task has restarted since the job's restart count was `since`.
+    /// Whether a task has restarted after the point `since`, which is a restart count that `authors` returned.
     pub fn has_restarted(&self, task_id: TaskId, since: u64) -> bool {
         self.restarted
             .get(&task_id)

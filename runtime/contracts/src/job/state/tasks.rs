@@ -61,7 +61,6 @@ impl JobTasks {
         self.list[position].0
     }
 
-    /// Reserves capacity for `more` additional tasks.
     pub(super) fn reserve(&mut self, more: usize) {
         self.list.reserve_exact(more);
         self.positions.reserve(more);
@@ -75,7 +74,7 @@ impl JobTasks {
         })
     }
 
-    /// Returns the position of a task, first adding it if no plan declared it, as with the planning task.
+    /// Returns the position of a task, adding the task if it is unknown. For example, no plan declares the planning task.
     pub(super) fn position_or_insert(&mut self, task_id: TaskId) -> usize {
         match self.position(&task_id) {
             Some(position) => position,

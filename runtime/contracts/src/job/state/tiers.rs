@@ -27,7 +27,7 @@ pub struct RefusedTier {
     pub spent: Amount,
     /// Number of times the task had been reopened.
     pub times: u32,
-    /// Number of the model's attempts that crashed or stalled before its last one.
+    /// Number of this model's attempts that crashed or stalled, not counting its last attempt.
     #[serde(default)]
     pub lost: u32,
 }
@@ -38,7 +38,7 @@ impl TaskState {
         worker_receipt(task_id, self.refused_tiers.len())
     }
 
-    /// Whether the receipt belongs to a worker from which the task was escalated.
+    /// Whether the receipt belongs to an earlier worker agent, which was replaced when the task escalated.
     pub fn is_refused(&self, task_id: TaskId, receipt_id: ReceiptId) -> bool {
         self.refused_tier(task_id, receipt_id).is_some()
     }
@@ -48,7 +48,8 @@ impl TaskState {
         (0..self.refused_tiers.len()).find(|tier| worker_receipt(task_id, *tier) == receipt_id)
     }
 
-    /// Returns the steps of one model. `tier` is an index into `refused_tiers`, or its length for the current model.
+    /// Returns the steps that one model made. `tier` is an index into `refused_tiers`; one past the end selects the current
+    /// model.
     pub fn steps_of_tier(&self, tier: usize) -> &[StepRecord] {
         let end_of = |tier: usize| self.refused_tiers.get(tier).map(|rejected| rejected.steps);
         let begin = tier.checked_sub(1).and_then(end_of).unwrap_or_default();
@@ -76,7 +77,7 @@ impl TaskState {
         before.sum::<u64>() + u64::from(self.lost_attempts())
     }
 
-    /// Returns the number of steps of the current work since the current model took over.
+    /// Returns the number of steps since the task last escalated or was last reopened, whichever is later.
     pub fn steps_of_model(&self) -> u64 {
         let of_others = self
             .refused_tiers
@@ -86,15 +87,16 @@ impl TaskState {
         self.spent.steps.saturating_sub(before)
     }
 
-    /// Returns the description of the latest stall that escalated the task since it was last reopened.
+    /// Returns the description of the latest stall that caused an escalation. Ignores stalls before the task was last
+    /// reopened.
     pub fn stall_before(&self) -> Option<&str> {
         let mut present = self.tiers_since_reopen();
         let stalled = present.rfind(|rejected| rejected.escalation.reason == ReasonCode::Stalled)?;
         Some(&stalled.escalation.detail)
     }
 
-    /// Returns the attempts, cost and outcome of each model that was chosen for the task from a list, in the order in
-    /// which they worked on it.
+    /// Returns the attempts, cost and outcome of each model that the task was routed to, in the order in which the models
+    /// ran.
     pub fn tiers(&self) -> Vec<TierRow> {
         let mut attempt = 0;
         let mut spent = Amount::ZERO;

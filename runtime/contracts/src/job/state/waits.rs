@@ -1,7 +1,7 @@
-//! Waiting calls, and the resulting locks, leaderships and ballots.
+//! Tool calls that wait for the lead (see `Wait`), and the locks, group leaderships and ballots that they create.
 //!
-//! Each belongs to a task's current conversation with its model. A conversation survives a crash, so a crash
-//! changes nothing here. A task that ends or restarts loses its waits and locks implicitly, without an event.
+//! All of these belong to a task's current conversation with its model. A crash changes nothing here, because the
+//! conversation survives it. A task that ends or restarts loses its waits and locks implicitly, without an event.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,15 +25,15 @@ pub struct Waits {
     locks: BTreeMap<String, Grant>,
     leaders: BTreeMap<String, Grant>,
     votes: BTreeMap<String, Ballots>,
-    /// For each task, the cost of its subtasks, with the task's reopen count when that cost was recorded.
+    /// For each task: its reopen count when the entry was recorded, and the cost of its subtasks.
     delegated: BTreeMap<TaskId, (u32, Amount)>,
-    /// Delegations queued after each task's current one. Their subtasks are already running.
+    /// For each task, the `delegate` calls that are queued behind its current one. Their subtasks are already running.
     #[serde(default)]
     queued: BTreeMap<TaskId, VecDeque<WaitState>>,
-    /// The writes that the parent job has made or may make for each task.
+    /// For each task, the effect classes of the writes that it has relayed to the parent job and that may have taken effect.
     #[serde(default)]
     pub relayed_writes: BTreeMap<TaskId, Vec<EffectClass>>,
-    /// Completed calls of programs that made another call before collecting the outcome.
+    /// Completed calls whose outcome was not collected, because the calling program made another call first.
     #[serde(default)]
     overtaken: Vec<WaitState>,
 }
@@ -61,7 +61,7 @@ pub struct Grant {
     by: TaskConversation,
 }
 
-/// The ballots of a vote. The first one sets the number of voters, and a task's first ballot is final.
+/// The ballots of a vote. The first ballot sets the number of voters, and a task cannot change its ballot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ballots {
     /// Number of voters.
@@ -70,7 +70,8 @@ pub struct Ballots {
     pub cast: BTreeMap<TaskId, String>,
 }
 
-/// Identifies one conversation of a task: the task's reopen count, and the step at which the conversation started.
+/// Identifies a task's conversation with its model, by the task's reopen count and the step at which the conversation
+/// started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct TaskConversation(u32, usize);
 
@@ -100,7 +101,7 @@ impl Waits {
         (TaskConversation::current(task_id, tasks) == Some(state.by)).then_some(state)
     }
 
-    /// Returns the task's call with this `request` digest whose outcome the task has not recorded yet.
+    /// Finds a call of the task by its `request` digest, among the calls whose outcome the task has not recorded yet.
     pub fn uncollected(&self, task_id: TaskId, request: Digest, tasks: &JobTasks) -> Option<&WaitState> {
         let mut calls = self
             .overtaken
@@ -121,7 +122,7 @@ impl Waits {
         open.into_iter().map(|state| &state.wait).collect()
     }
 
-    /// Returns the queued delegations that their tasks have not reached yet.
+    /// Returns the `delegate` calls that are still queued behind their task's current call.
     pub fn queued<'a>(&'a self, tasks: &'a JobTasks) -> impl Iterator<Item = &'a Wait> {
         let states = self.queued.values().flatten();
         states
@@ -151,7 +152,7 @@ impl Waits {
         self.votes.get(name)
     }
 
-    /// Returns the cost of the finished subtasks of a task's current work.
+    /// Returns the cost of the subtasks that have finished since the task was created or last reopened.
     pub fn delegated(&self, task_id: TaskId, tasks: &JobTasks) -> Amount {
         let times = tasks.get(&task_id).map(|task| task.base().times);
         let known = self

@@ -5,7 +5,6 @@ use crate::job::event::JobEvent;
 use crate::job::failures::FailureSummary;
 use crate::job::prompts::TaskWarning;
 
-/// Maximum number of tasks listed per warning.
 const NAMED_MAX: usize = 3;
 
 impl JobState {

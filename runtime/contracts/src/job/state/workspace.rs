@@ -22,26 +22,27 @@ pub struct WorkspaceState {
     copies: BTreeMap<TaskId, TaskCopy>,
     /// Number of merges so far.
     pub merges: u32,
-    /// The latest patch, and whether it is current: no task has been reopened or merged since.
+    /// The latest patch, and whether it is up to date. It becomes out of date when any task is reopened or merged.
     patch: Option<(Arc<ArtifactVersion>, bool)>,
 }
 
 /// A task's copy of the workspace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskCopy {
-    /// Number of merges that the copy includes. Later merges are not applied to it, so a resumed agent sees the files
-    /// that it has read.
+    /// Number of merges that the copy includes. Later merges are not applied to the copy, so that a resumed agent sees the
+    /// same files that it read before.
     pub merges: u32,
     /// The task's own changes on top of those merges, in order.
     pub edits: Vec<Digest>,
-    /// For a subtask's agent: the parent's copy. Its merges and edits form the base of this copy, instead of
-    /// the job's merges.
+    /// For a subtask: the parent task's copy. This copy is then based on that copy's merges and edits, not on the job's
+    /// merges.
     #[serde(skip)]
     pub upstream: Option<Box<Self>>,
 }
 
 impl WorkspaceState {
-    /// Returns the number of changes in a task's merge target: the copy of its `parent`, or else the job's workspace.
+    /// Returns the number of changes in a task's merge target. That is the copy of `parent` if it has one, and the job's
+    /// workspace otherwise.
     pub fn newest(&self, parent: Option<TaskId>) -> u32 {
         let copy = parent.and_then(|parent| self.copy(parent));
         copy.map_or(self.merges, |copy| {
@@ -87,7 +88,7 @@ impl WorkspaceState {
         self.chains.values().flatten()
     }
 
-    /// Builds the next version of an owner's changes or patch.
+    /// Builds the next version of the workspace artifact `name` (changes or a patch) that belongs to `owner`.
     pub fn next_version(&self, owner: TaskId, name: &str, body: &Blob) -> ArtifactVersion {
         let artifact_id = ArtifactId::derive(owner, name);
         let newest = self.chains.get(&artifact_id).and_then(|chain| chain.last());

@@ -1,13 +1,13 @@
 //! Renders the schema of an answer as prompt instructions.
 //!
-//! Enforcing a schema does not show it to the model: local servers compile it to a grammar that the model
-//! never sees, and hosted providers reject its bounds.
+//! This is needed because enforcing a schema does not show all of it to the model. Local servers compile the schema to a
+//! grammar that the model never sees, and hosted providers reject keywords that set bounds.
 
 use serde_json::{Map, Value};
 
 use super::AnswerSchema;
 
-/// The root keywords that a list of fields can express.
+/// The top-level JSON Schema keywords that can be described as a plain list of fields.
 const LISTABLE_KEYWORDS: [&str; 6] = [
     "type",
     "properties",

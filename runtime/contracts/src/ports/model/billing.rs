@@ -100,7 +100,8 @@ impl Billing {
 pub struct Price {
     /// The rates for prompts of ordinary length.
     pub rates: Rates,
-    /// A threshold in prompt tokens, and the rates that apply to the whole request if its prompt exceeds it.
+    /// The rates for long prompts, as `(threshold, rates)`. They apply to the whole request if its prompt tokens exceed the
+    /// threshold.
     pub long: Option<(u64, Rates)>,
 }
 

@@ -1,5 +1,4 @@
-//! Passthrough fields: fields of a request in one of `OpenAI`'s APIs that are forwarded unchanged to a provider with
-//! the same API.
+//! Passthrough fields of a request to one of `OpenAI`'s APIs. They are forwarded unchanged to a provider with the same API.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -61,7 +60,7 @@ impl ModelApi {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct PassedFields {
-    /// Top-level fields, such as `top_p`. A request is rejected if the provider's API lacks one.
+    /// Top-level fields, such as `top_p`. The request is rejected if the provider's API does not support one of them.
     pub fields: Map<String, Value>,
     /// The tools that have `strict` set.
     pub strict: Vec<String>,

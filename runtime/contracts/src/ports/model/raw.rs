@@ -28,7 +28,7 @@ pub struct RawRequest {
     pub resolved: ResolvedRequestData,
 }
 
-/// The entry of [`RawRequest::betas`] that marks a client with a fallback. It is neither recorded nor sent.
+/// An entry in [`RawRequest::betas`] that means that the client has a fallback model. It is neither recorded nor sent.
 const CLIENT_FALLBACK: &str = ",anthill-fallback";
 
 impl RawRequest {
@@ -61,26 +61,27 @@ pub struct Delivery {
     pub streams_usage: bool,
     /// The ID to use if anthill generates the response.
     pub id: String,
-    /// Whether `id` identifies the receipt of the lessons shown, and therefore replaces the provider's ID.
+    /// Whether `id` identifies the receipt for the lessons that were shown. If so, `id` replaces the provider's response ID.
     pub is_receipt: bool,
     /// The model as the client named it.
     pub model: String,
     /// The time of the request, in seconds since the Unix epoch.
     pub created: u64,
-    /// For a worker's call, the model that `model` resolves to, or the reason why the task cannot use it.
+    /// For an SDK worker's call: the model that the `model` field resolves to, or the reason why the task cannot use that
+    /// model.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub own_model: Option<Result<ModelName, String>>,
-    /// The name or host of the provider that the worker's agent addressed.
+    /// The name or host of the provider that the agent in the SDK worker meant to call.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub addressee: String,
 }
 
-/// Data about a request that its agent resolves before the request's cost is reserved.
+/// Data that the agent derives from a request before the request's cost is reserved.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ResolvedRequestData {
     /// The expanded conversation, if the request refers to earlier responses.
     pub items: Option<Vec<String>>,
-    /// The reasoning of earlier turns, by the name of each turn's first tool call.
+    /// The reasoning state of earlier turns, by the `tool_call_key` of each turn's first tool call.
     pub states: BTreeMap<Digest, ProviderState>,
     /// The size of the prompt, excluding images and files.
     pub text_bytes: usize,
@@ -88,7 +89,7 @@ pub struct ResolvedRequestData {
     pub file_bytes: usize,
     /// The number of images in the prompt.
     pub images: usize,
-    /// The features that the request uses and that an operator must allow.
+    /// The features in the request that need an operator's permission, such as hosted tools.
     pub guarded: BTreeSet<String>,
     /// Whether the request belongs to no task, and is therefore never replayed.
     pub is_plain_call: bool,
@@ -103,7 +104,7 @@ pub struct RawReply {
     /// The HTTP status and the error code, if the request was rejected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refusal: Option<(u16, String)>,
-    /// The request's hints that the provider's protocol cannot express.
+    /// The request fields that were ignored, because the provider's protocol cannot express them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ignored: Vec<String>,
     /// The digest of the request, once it has been recorded.
@@ -114,7 +115,7 @@ pub struct RawReply {
 /// A part of a streamed response, for the client of the model endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RelayedChunk {
-    /// An attempt starts. Lists the request's hints that this attempt ignores.
+    /// An attempt starts. Lists the request fields that this attempt ignores.
     Begin(Vec<String>),
     /// Server-sent events that may be sent to the client immediately.
     Events(String),
