@@ -29,16 +29,16 @@ use x509_parser::extensions::GeneralName;
 /// The TLS server name that all nodes share.
 pub(crate) const NODE_NAME: &str = "node.anthill.internal";
 
-/// The TLS server name that only the authority node has, so that a joining node reveals its token to no other node.
+/// A TLS server name that only the authority node has. A joining node requires it, so no other node can get its token.
 pub(crate) const AUTHORITY_NAME: &str = "authority.anthill.internal";
 
 /// URI prefix that is followed by a tenant's name.
 const TENANT_URI: &str = "anthill:tenant:";
 
-/// URI prefix that is followed by a group's number.
+/// URI prefix that is followed by a sharing group's ID.
 const GROUP_URI: &str = "anthill:group:";
 
-/// Maximum number of tenants and groups in a certificate. A node sends the certificates of all members in one frame.
+/// Maximum number of tenants and groups in a certificate, so that the certificates of all members fit in one frame.
 pub(crate) const TENANTS_MAX: usize = 100;
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
@@ -67,7 +67,7 @@ pub struct CertificateInfo {
     /// The tenants that the node may serve, or `None` for all.
     #[serde(default)]
     pub tenants: Option<BTreeSet<TenantId>>,
-    /// The groups of `tenants`.
+    /// The knowledge-sharing groups that those tenants belong to.
     #[serde(default)]
     pub groups: BTreeSet<u32>,
 }
@@ -92,7 +92,7 @@ pub(crate) struct CertificateSubject<'a> {
     pub(crate) is_authority: bool,
     /// The tenants that the node may serve, or `None` for all.
     pub(crate) tenants: Option<&'a BTreeSet<TenantId>>,
-    /// The groups of `tenants`.
+    /// The knowledge-sharing groups that those tenants belong to.
     pub(crate) groups: &'a BTreeSet<u32>,
 }
 
@@ -231,8 +231,8 @@ pub(crate) fn is_signed(key: &[u8; 32], bytes: &[u8], signature: &[u8]) -> bool 
     key.verify(bytes, signature).is_ok()
 }
 
-/// Returns the fingerprint by which a join token pins the authority's certificate: 128 bits of its hash, enough to
-/// resist second preimages.
+/// Returns the fingerprint that identifies the authority's certificate in a join token. It is 128 bits of the
+/// certificate's hash, which is enough to resist second preimages.
 pub(crate) fn fingerprint(certificate: &[u8]) -> String {
     let hash = blake3::hash(certificate).to_hex();
     hash[..32].to_owned()

@@ -184,8 +184,7 @@ impl Credentials {
         self.identity().info.ends
     }
 
-    /// Returns the maximum lifetime of a new link to the holder of `shown`: the time until either node's certificate
-    /// expires.
+    /// Returns how long a new link to a peer may last: until the peer's certificate (`shown`) or this node's expires.
     pub(crate) fn link_lifetime(&self, shown: &CertificateInfo) -> Duration {
         let ends = shown.ends.min(self.expires_at());
         Duration::from_millis(ends.0.saturating_sub(self.0.clock.now().0))
@@ -333,8 +332,8 @@ impl Credentials {
         )
     }
 
-    /// Returns whether the certificate should be renewed: it expires soon, or it is not yet valid because it was issued
-    /// by a clock that was ahead.
+    /// Returns whether the certificate should be renewed: it expires soon, or it is not yet valid because the issuer's
+    /// clock was ahead.
     pub(crate) fn is_renewal_due(&self) -> bool {
         let own = self.identity();
         let now = self.0.clock.now();
@@ -495,7 +494,7 @@ impl CertificateStore for Credentials {
         Ok(about)
     }
 
-    /// Updates only the records in memory.
+    /// Records the revocation in memory only, without writing it to disk.
     fn revoke(&self, revocation: &Revocation) -> Result<(), String> {
         if !revocation.is_signed_by(self.identity().authority_key) {
             return Err("the revocation is not signed by the fleet's authority".to_owned());

@@ -87,8 +87,8 @@ impl FleetDir {
 
     /// Reads a private key file. Fails if other users can access it.
     ///
-    /// Kubernetes gives a pod's `fsGroup` access to every file of a volume at each mount. If only the group
-    /// has access, that access is therefore removed instead of failing.
+    /// If only the file's group has extra access, this removes that access instead of failing, because Kubernetes
+    /// grants a pod's `fsGroup` access to every file whenever it mounts a volume.
     pub(crate) fn read_key(&self, name: &str) -> Result<Option<String>, UserError> {
         let Some(bytes) = self.read(name)? else {
             return Ok(None);

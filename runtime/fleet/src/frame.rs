@@ -1,6 +1,6 @@
 //! The wire format of link frames.
 //!
-//! A frame consists of the body's length (4 bytes), its kind (1) and its request number (8), all in network byte order,
+//! A frame consists of the body's length (4 bytes), its kind (1) and its request ID (8), all in network byte order,
 //! followed by the body: `MessagePack` or raw bytes. The length is checked before anything is allocated. The request
 //! number is in the header so that an undecodable request from a newer version can be rejected at once. If it were in
 //! the body, the requester would wait until its deadline.
@@ -17,8 +17,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use crate::{FleetMember, LinkClass, Revocation};
 
-/// Maximum body size on a control link. It fits a hello that lists 64 members and 50,000 of the sender's
-/// tenants.
+/// Maximum body size on a control link. It is enough for a `Hello` with 64 members and 50,000 tenants of the sender.
 pub(crate) const CONTROL_BYTES_MAX: usize = 1024 * 1024;
 
 /// Maximum body size on a facts link, as the `Transport` port specifies.
@@ -45,8 +44,8 @@ const CLOSE: u8 = 10;
 const PROVIDERS: u8 = 11;
 const RELAY: u8 = 12;
 
-/// A node's view of the fleet: complete when a link opens, and incremental afterwards. Only the card in the sender's
-/// own entry is trusted.
+/// The members and revocations that a node knows: all of them when a link opens, and only changes afterwards. The
+/// `PeerCard` of a member is trusted only if that member is the sender.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Hello {
     pub members: Vec<FleetMember>,
@@ -62,20 +61,20 @@ pub enum LinkFrame {
     /// The reply to a ping, with the same number.
     Pong(u64),
     Request {
-        /// Echoed in the response.
+        /// The request ID, which is echoed in the response.
         number: u64,
         /// The time for which the requester waits for the response.
         timeout_ms: u64,
         question: PeerQuestion,
     },
     Response {
-        /// The number of the request.
+        /// The ID of the request.
         number: u64,
         answer: PeerAnswer,
     },
     /// An error response.
     Nack {
-        /// The number of the request, or of a frame that could not be decoded.
+        /// The ID of the request, or the ID in the header of a frame that could not be decoded.
         number: u64,
         problem: String,
     },
@@ -83,14 +82,14 @@ pub enum LinkFrame {
     Facts(Vec<u8>),
     /// A request to the authority node for a new certificate.
     Renewal {
-        /// Echoed in the response.
+        /// The request ID, which is echoed in the response.
         number: u64,
         /// The certificate currently in use.
         certificate: Vec<u8>,
     },
     /// The response to a renewal request.
     Certificate {
-        /// The number of the request.
+        /// The ID of the request.
         number: u64,
         certificate: Vec<u8>,
     },
@@ -104,7 +103,7 @@ pub enum LinkFrame {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ReceivedFrame {
-    /// The request number from the header.
+    /// The request ID from the header.
     pub(crate) number: u64,
     /// The decoded frame, or the decoding error.
     pub(crate) frame: Result<LinkFrame, String>,

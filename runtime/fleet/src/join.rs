@@ -1,10 +1,10 @@
 //! The join protocol, by which a new node obtains its certificate from the authority node.
 //!
-//! The authority node sends a nonce. The joining node replies with a token, its number and its public key, and signs
+//! The authority node sends a nonce. The joining node replies with a token, its node ID and its public key, and signs
 //! them together with the nonce, so it can obtain a certificate only for its own key. A certificate signing request
 //! (PKCS #10) is not used, because the authority would trust nothing in it but the key.
 //!
-//! A node number stays tied to its key. Otherwise any new node could impersonate another one and sign in its name.
+//! A node ID stays tied to its key. Otherwise any new node could impersonate another one and sign in its name.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -44,11 +44,11 @@ const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
 
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Maximum clock skew between the two nodes. Certificates are backdated by an hour.
+/// Maximum clock skew between a joining node and the authority node. It is well within the hour of `BACKDATE_MS`.
 const CLOCK_SKEW_MS_MAX: u64 = 10 * 60 * 1000;
 
-/// Offset added to the issue time of a certificate that supersedes one with a different key, tenants or groups. The
-/// newest certificate wins, and the old one may have been renewed at the same moment.
+/// Added to the issue time of a certificate that changes a node's key, tenants or groups. This makes it the newest
+/// certificate, and so the valid one, even if the old one was renewed at the same moment.
 const SUPERSEDE_OFFSET_MS: u64 = 60 * 1000;
 
 /// Domain separator for join signatures. It precedes the nonce and the claim.
@@ -212,8 +212,8 @@ fn admit(
     })
 }
 
-/// Returns the tenants and groups of a joining node: the token's if it lists tenants, or else the node's previous ones,
-/// or else all tenants.
+/// Returns the tenants and groups that a joining node may serve. They come from the token if it lists tenants.
+/// Otherwise a known node keeps its previous ones, and a new node may serve all tenants.
 fn granted_rights(
     known: Option<&CertificateInfo>,
     token: &StoredJoinToken,
@@ -225,7 +225,7 @@ fn granted_rights(
     (Some(token.tenants.clone()), token.groups.clone())
 }
 
-/// Checks the claimed name and number, and the fleet's size limit. `returning` is the node that may rejoin with a
+/// Checks the claimed name and node ID, and the fleet's size limit. `returning` is the node that may rejoin with a
 /// different key.
 fn check_admissible(
     records: &FleetRecords,
@@ -270,14 +270,14 @@ fn check_admissible(
     Ok(())
 }
 
-/// Returns the members that a new node should dial. Each reports its own tenants once connected.
+/// Returns the members that a new node should dial. The new node learns each member's tenants once it connects to it.
 fn members_for(records: &FleetRecords, node: u64) -> Vec<FleetMember> {
     let members = records.members.iter();
     let others = members.filter(|one| one.card.node != node && !records.is_revoked(one.card.node));
     others.cloned().collect()
 }
 
-/// Joins the fleet whose authority node listens at `address`, under the given number and name. A node that is already a
+/// Joins the fleet whose authority node listens at `address`, with the given node ID and name. A node that is already a
 /// member gets a new certificate for its key.
 pub async fn join(
     folder: &Path,

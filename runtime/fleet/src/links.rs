@@ -132,8 +132,8 @@ struct LinksState {
     links: BTreeMap<LinkId, LinkHandle>,
     last_link: LinkId,
     tasks: JoinSet<()>,
-    /// The pending event of each node: its card if it connected, or `None` if it disconnected. Only the latest is
-    /// retained, which limits the size.
+    /// The pending event for each node: its `PeerCard` if it connected, or `None` if it disconnected. Only the latest
+    /// event per node is kept, which bounds the map's size.
     pending_events: BTreeMap<u64, Option<PeerCard>>,
     /// The time at which each rejection was last logged, by address and reason.
     logged_rejections: BTreeMap<(IpAddr, String), Duration>,
@@ -142,7 +142,7 @@ struct LinksState {
 
 /// The local end of a link. Dropping it closes the connection and fails all outstanding requests.
 struct LinkHandle {
-    /// The peer's node number and the public key that it presented.
+    /// The peer's node ID and the public key that it presented.
     peer: (u64, [u8; 32]),
     outbox: Outbox,
     pending_requests: BTreeMap<u64, oneshot::Sender<LinkFrame>>,
@@ -241,7 +241,7 @@ impl Links {
         shared.state().membership.exclusion_reason(shared.clock.now())
     }
 
-    /// Sets the cluster's live nodes by number and address: links to them, and forgets departed nodes.
+    /// Sets the cluster's live nodes, as (node ID, address). Connects to them, and forgets the nodes that have left.
     pub fn set_live_nodes(&self, nodes: &[(u64, String)]) {
         self.shared()
             .step(|membership, now| membership.set_live_nodes(nodes, now));
@@ -265,8 +265,8 @@ impl Links {
         }
     }
 
-    /// Sends a message to a node of the cluster, and returns whether it was queued. Part of the queue stays reserved
-    /// for the link's own frames.
+    /// Sends a message to a node of the cluster, and returns whether it was queued. Such messages may fill only half of
+    /// the send queue, so that there is always room for other control frames.
     pub fn relay(&self, to: u64, message: Vec<u8>) -> bool {
         let state = self.shared().state();
         let link = state
@@ -353,7 +353,7 @@ fn mark_never_connected(node: FleetNode) -> FleetNode {
     }
 }
 
-/// Returns a closure that builds the request frame from its number.
+/// Returns a closure that builds the request frame, given its request ID.
 fn request_frame(question: PeerQuestion, within: Duration) -> impl FnOnce(u64) -> LinkFrame {
     let timeout_ms = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
     move |number| LinkFrame::Request {
@@ -553,8 +553,8 @@ impl LinksInner {
         Ok(())
     }
 
-    /// Tries each node in turn, because it is not known which one is the authority. The others reject the request at
-    /// once.
+    /// Asks the authority node to renew a certificate. Tries each node in turn, because it is not known which one is
+    /// the authority. The others reject the request at once.
     async fn request_renewal(&self, certificate: &[u8]) -> Result<Vec<u8>, String> {
         let nodes = self.state().membership.peer_numbers();
         for node in nodes {
@@ -722,8 +722,8 @@ impl LinksInner {
         self.perform(&mut state, actions);
     }
 
-    /// Closes the node's links that use a key other than `key`. The node has lost that key, which may be compromised,
-    /// and handshakes reject it from now on.
+    /// Closes the links to `node` that use a key other than `key`. The node has lost its old key, which may be
+    /// compromised, so handshakes reject the old key from now on.
     fn close_superseded_links(self: &Arc<Self>, state: &mut LinksState, node: u64, key: [u8; 32]) {
         let is_replaced = |link: &LinkHandle| link.peer.0 == node && link.peer.1 != key;
         let replaced = state.links.iter().filter(|(_, link)| is_replaced(link));

@@ -2,9 +2,9 @@
 //! sockets, clock or entropy source.
 //!
 //! Every node has one link of each class to every other node. Both ends may dial at once. Of two links in one class,
-//! the one dialled by the node with the smaller number wins; if the same node dialled both, the newer one wins. Each
-//! end decides this independently. A node's description is authoritative only if it arrives over that node's own link;
-//! a signed copy relayed by others serves only to find the node. A node may advertise only the tenants and groups that
+//! the one dialled by the node with the smaller ID wins; if the same node dialled both, the newer one wins. Each end
+//! decides this independently. A node's description is authoritative only if it arrives over that node's own link; a
+//! signed copy relayed by others serves only to find the node. A node may advertise only the tenants and groups that
 //! its certificate allows, which both sender and receiver enforce.
 //!
 //! Updates are forwarded to every link, and a link starts with the full state. Control frames must therefore all
@@ -40,20 +40,19 @@ const PING_INTERVAL: Duration = Duration::from_millis(1250);
 /// A link is dead after this time without a frame.
 const DEAD_AFTER: Duration = Duration::from_secs(3);
 
-/// A tick that is this late means that this node was stalled, so the peers' silence proves nothing.
+/// If a tick is this late, this node itself was stalled, so the peers' silence does not show that they are down.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 
-/// Minimum time between two attempts to dial a node. The maximum is twice this plus one tick, which is less than a
-/// second.
+/// Minimum time between two attempts to dial a node. With jitter, the time is at most twice this plus one tick, and so
+/// stays below a second.
 const DIAL_INTERVAL_MS: u64 = 400;
 
-/// Minimum time between two forwarded updates about the same node. A node's address changes only on a
-/// restart, and without this limit a node that sent frequent updates would make every node write to every
-/// other.
+/// Minimum time between two forwarded updates about the same node. Without this limit, one node's frequent updates
+/// would make every node write to every other. Normal updates are rare, because an address changes only on a restart.
 const FORWARD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A node's start time exceeds the one that its previous process saved by at least this much, because that
-/// process may have sent newer descriptions after saving.
+/// After a restart, a node advertises a start time at least this much later than the one that its previous process
+/// saved. The margin is needed because that process may have sent newer descriptions after saving.
 const RESTART_MARGIN_MS: u64 = 1000;
 
 /// Close reason: either end of the link was revoked.
@@ -65,7 +64,7 @@ const QUEUE_FULL: &str = "a frame could not be queued: it is too long, or the no
 /// Close reason: a copy of this node's data directory is running.
 const COPIED: &str = "its data directory was copied, and the copy was started later; run only one of the two";
 
-/// The problem reported for this node if peers reject it before it has received its revocation.
+/// The problem reported for this node if peers reject it as revoked before it has received the revocation itself.
 const REPORTED_REVOKED: &str = "another node reports that this node was revoked";
 
 /// Close reason: a certificate has expired. The next link needs valid ones.
@@ -108,7 +107,7 @@ pub struct MembershipArguments {
 /// A link whose handshake has just completed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OpenedLink {
-    /// The peer's node number, from its certificate.
+    /// The peer's node ID, from its certificate.
     pub node: u64,
     pub class: LinkClass,
     /// The dialled address, or `None` if the peer dialled.
@@ -130,7 +129,7 @@ pub enum MembershipAction {
         /// The reason, which is sent to the peer.
         why: String,
     },
-    /// Report that facts can now be exchanged with a node, or that its card has changed.
+    /// Report that facts can now be exchanged with a node, or that its `PeerCard` has changed.
     Connected(PeerCard),
     /// Report that facts can no longer be exchanged with a node.
     Disconnected(u64),
@@ -155,14 +154,14 @@ struct SeedAddress {
 /// The state of another known node.
 #[derive(Debug)]
 struct PeerState {
-    /// The description as relayed to others, with a blank card.
+    /// The peer's description as it is relayed to other nodes, with the tenants and groups removed from its `card`.
     member: FleetMember,
     /// The time at which the peer's address was last forwarded.
     forwarded_at: Duration,
     certificate_expiry: Timestamp,
-    /// The card that the peer has sent, while it has a link.
+    /// The tenants and groups that the peer has advertised. Set only while there is a link to it.
     card: Option<PeerCard>,
-    /// The card last reported through [`MembershipAction::Connected`].
+    /// The `PeerCard` last reported through [`MembershipAction::Connected`].
     reported_card: Option<PeerCard>,
     dial_at: Duration,
     /// The time at which the control link last came up or went down.
@@ -199,9 +198,9 @@ pub struct Membership {
     actions: Vec<MembershipAction>,
     /// Whether the known members have changed and must be persisted.
     is_dirty: bool,
-    /// Whether a process that started later is using this node's number and key.
+    /// Whether a process that started later is using this node's ID and key.
     is_copied: bool,
-    /// In a cluster, the live nodes. Others are known only while they have a link.
+    /// In a cluster, the IDs of the live nodes. Any other node is remembered only while there is a link to it.
     live: Option<BTreeSet<u64>>,
 }
 
@@ -425,7 +424,7 @@ impl Membership {
         self.take_actions()
     }
 
-    /// Sets the live nodes of the cluster, with their addresses, which replace the seeds.
+    /// Sets the live nodes of the cluster. Their addresses replace the configured seed addresses.
     pub fn set_live_nodes(&mut self, nodes: &[(u64, String)], now: Duration) -> Vec<MembershipAction> {
         let others = nodes
             .iter()
@@ -491,7 +490,7 @@ impl Membership {
             .len()
     }
 
-    /// Returns the numbers of the other nodes that are not revoked, whether reachable or not.
+    /// Returns the IDs of the other nodes that are not revoked, whether reachable or not.
     pub fn peer_numbers(&self) -> Vec<u64> {
         let numbers = self.peers.keys().copied();
         numbers.filter(|node| !self.is_revoked(*node)).collect()
@@ -650,7 +649,7 @@ impl Membership {
         }
     }
 
-    /// Removes the tenants and groups that the node's certificate does not allow from its card.
+    /// Removes from a `PeerCard` the tenants and groups that its node's certificate does not allow.
     fn restrict_card(&self, mut card: PeerCard) -> PeerCard {
         if let Some(allowed) = self.certificates.tenants_of((card.node, FROM_NOW_ON)) {
             card.tenants.retain(|tenant| allowed.contains(tenant));
@@ -730,8 +729,8 @@ impl Membership {
         Ok(())
     }
 
-    /// Merges a member's description, which was sent by the node `by`, or loaded from disk if that is `None`. Returns
-    /// whether it should be forwarded.
+    /// Merges a member's description, and returns whether to forward it. `by` is the node that sent the description, or
+    /// `None` if it was loaded from disk.
     fn merge_member(
         &mut self,
         mut member: FleetMember,
@@ -807,9 +806,9 @@ impl Membership {
         Ok(about.ends)
     }
 
-    /// Closes all links if a process that started later has signed a description of this node with its key, which means
-    /// that the data directory was copied. Otherwise the two would steal each other's links forever, and each would
-    /// start a new incarnation for every fact from the other.
+    /// Closes all links if `told` describes this node, is signed with its key, and comes from a process that started
+    /// later. That means that the data directory was copied. If both processes stayed connected, they would steal each
+    /// other's links forever, and each would start a new incarnation for every fact from the other.
     fn yield_to_copy(&mut self, told: &FleetMember, now: Duration) {
         if self.is_copied || told.started <= self.me.started {
             return;
@@ -827,8 +826,8 @@ impl Membership {
         }
     }
 
-    /// Returns whether there is capacity for another peer. If the new peer is connected (`is_here`), evicts a peer
-    /// without links to make space: a revoked one, or else the one that has been down the longest.
+    /// Returns whether there is room for another peer. If the table is full and the new peer is connected (`is_here`),
+    /// evicts a peer without links: preferably a revoked one, and otherwise the one that has been down the longest.
     fn ensure_peer_capacity(&mut self, is_here: bool) -> bool {
         if self.peers.len() < MEMBERS_MAX - 1 {
             return true;
@@ -857,8 +856,8 @@ impl Membership {
         }
     }
 
-    /// Marks a link as confirmed. If there is already one of its class to the same node, the loser of the tie-break is
-    /// closed.
+    /// Marks a link as confirmed. If another confirmed link of the same class leads to the same node, closes one of the
+    /// two, by the rule in the module documentation.
     fn confirm_link(&mut self, id: LinkId, now: Duration) {
         let Some(link) = self.links.get(&id).filter(|link| !link.is_confirmed) else {
             return;
@@ -927,7 +926,7 @@ impl Membership {
         self.report_connectivity(link.node);
     }
 
-    /// Reports whether facts can be exchanged with a node, if that or its card has changed.
+    /// Emits `Connected` or `Disconnected` for a node if its facts link or its `PeerCard` has changed since the last report.
     fn report_connectivity(&mut self, node: u64) {
         let has_link = self.link_to(node, LinkClass::Facts).is_some();
         let Some(peer) = self.peers.get_mut(&node) else {
@@ -949,7 +948,7 @@ impl Membership {
         now + Duration::from_millis(self.rng.u64(..DIAL_INTERVAL_MS))
     }
 
-    /// Dials the peers that lack a link and the seeds that may lead to one, if their retry time has come.
+    /// Dials each peer that lacks a link, and each seed address that may lead to an unlinked node, once its retry is due.
     fn dial_due(&mut self, now: Duration) {
         let due = self.peers.iter().filter(|(_, peer)| peer.dial_at <= now);
         let due: Vec<u64> = due.map(|(node, _)| *node).collect();
@@ -968,8 +967,8 @@ impl Membership {
         self.seeds = seeds;
     }
 
-    /// Returns whether a seed may lead to a node that has no link. A known peer with the same address is dialled as a
-    /// peer instead.
+    /// Returns whether a seed address may lead to a node that has no link. False if a known peer has that address,
+    /// because that peer is dialled anyway.
     fn should_dial_seed(&self, seed: &SeedAddress) -> bool {
         let is_known = self
             .peers
@@ -984,8 +983,8 @@ impl Membership {
         self.first_dial_time(now) + Duration::from_millis(DIAL_INTERVAL_MS)
     }
 
-    /// Dials whichever link to a node is missing. The facts link is dialled by the same end and at the same
-    /// address as the control link.
+    /// Dials whichever link to a node is missing. The facts link is dialled only by the node that dialled the control
+    /// link, using the same address.
     fn dial(&mut self, node: u64, now: Duration) {
         let later = self.redial_time(now);
         let Some(peer) = self.peers.get_mut(&node) else {
@@ -1038,7 +1037,7 @@ pub(crate) fn sorted_by_name(mut nodes: Vec<FleetNode>) -> Vec<FleetNode> {
     nodes
 }
 
-/// Returns a card without tenants or groups.
+/// Returns a `PeerCard` without tenants or groups.
 fn blank_card(node: u64) -> PeerCard {
     PeerCard {
         node,

@@ -78,8 +78,7 @@ pub fn describe() {
     register_at_zero();
 }
 
-/// Registers every series at zero. A counter that first appears with an event shows no increase, so its alert would not
-/// fire.
+/// Registers every series at zero. Otherwise the first event would not show as an increase, and alerts would not fire.
 fn register_at_zero() {
     for class in [LinkClass::Control, LinkClass::Facts].map(class_label) {
         for direction in ["in", "out"] {

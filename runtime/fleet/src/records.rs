@@ -41,12 +41,12 @@ pub struct FleetMember {
     pub certificate: Vec<u8>,
     /// The start time of the node's process, in milliseconds since 1970. The description with the latest one wins.
     pub started: u64,
-    /// The node's signature over its number and the fields above, except `card`. Empty if another node created the
+    /// The node's signature over its ID and the fields above, except `card`. Empty if another node created the
     /// description.
     #[serde(with = "serde_bytes", default)]
     pub signature: Vec<u8>,
-    /// The node's earlier certificates for other keys or tenants. Facts signed under them must remain verifiable, even
-    /// for nodes that join later. The authority has signed them, so any node may add one.
+    /// The node's earlier certificates, which had other keys or tenants. They are kept so that facts signed under them
+    /// remain verifiable, even by nodes that join later. Any node may add one, because the authority has signed them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former: Vec<ByteBuf>,
 }
@@ -65,8 +65,8 @@ impl FleetMember {
     /// Maximum number of former certificates relayed per node.
     pub(crate) const FORMER_MAX: usize = 4;
 
-    /// Verifies the `offered` certificates with `learn`, and adds those issued to this member to `former`,
-    /// unless they duplicate a known grant. Returns whether any was added.
+    /// Adds to `former` each `offered` certificate that `learn` verifies and that was issued to this member. Skips one
+    /// with the same key and rights as a certificate that is already known. Returns whether any was added.
     pub(crate) fn add_former_certificates(
         &mut self,
         mut offered: Vec<ByteBuf>,
@@ -118,7 +118,7 @@ pub(crate) struct FleetRecords {
     /// The latest description of each node.
     pub(crate) members: Vec<FleetMember>,
     pub(crate) revocations: Vec<Revocation>,
-    /// The known certificates, with each node's in order of issue.
+    /// The known certificates. Those of each node are in order of issue.
     pub(crate) enrolled: Vec<CertificateInfo>,
 }
 
@@ -161,8 +161,8 @@ impl FleetRecords {
         })
     }
 
-    /// Returns the certificates that supersede `shown`: newer ones of the same node with other tenants or
-    /// groups, or with another key because the old one was lost and may be compromised.
+    /// Returns the certificates that supersede `shown`: newer ones for the same node with different tenants, groups or
+    /// key. A new key supersedes the old one, because the old one was lost and may be compromised.
     fn superseding_certificates(&self, shown: &CertificateInfo) -> impl Iterator<Item = &CertificateInfo> {
         let others = self.enrolled.iter().filter(move |one| one.node == shown.node);
         others.filter(move |one| one.begins > shown.begins && !one.has_same_grant(shown))

@@ -1,7 +1,7 @@
 //! Revocations, which permanently exclude a node from the fleet.
 //!
 //! The authority signs each revocation, so any node can relay it. It cannot be undone: a machine rejoins with a new
-//! data directory, and therefore a new node number. Revocation lists with an expiry time, as web authorities publish
+//! data directory, and therefore a new node ID. Revocation lists with an expiry time, as web authorities publish
 //! them, are not used, because a partitioned node would keep using an outdated one.
 
 use anthill_contracts::fault::UserError;

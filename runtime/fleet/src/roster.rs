@@ -28,22 +28,22 @@ use crate::fleet_dir::{AUTHORITY_CERTIFICATE, CLUSTER, FleetDir, NODE_CERTIFICAT
 use crate::records::FleetRecords;
 use crate::revocation::{Revocation, revoked_error};
 
-/// The name of the authority's row. A node's row is named by its number, in 16 hexadecimal digits.
+/// The name of the authority's row. A node's row is named by its node ID, in 16 hexadecimal digits.
 const AUTHORITY: &str = "authority";
 
 /// Number of rows read per query.
 const PAGE_ROWS: usize = 1000;
 
-/// A certificate is reissued when less than this time remains, well before the links would request a renewal from other
-/// nodes.
+/// A certificate is reissued when less than this time remains. It exceeds `RENEWAL_MS`, so that a cluster's node
+/// reissues its certificate well before it would ask other nodes for a renewal.
 const REISSUE_MS: u64 = RENEWAL_MS * 3 / 2;
 
 #[derive(Clone, Serialize, Deserialize)]
 struct AuthorityRow {
     /// The private key, as PEM.
     key: String,
-    /// Keys of replaced authorities and of the authorities of migrated data directories. Their members may join, but
-    /// their certificates are rejected.
+    /// Public keys of earlier authorities: replaced ones, and those of migrated data directories. Nodes that they
+    /// certified may join the cluster, but need a new certificate.
     former: Vec<AuthorityKey>,
 }
 
@@ -117,7 +117,7 @@ impl Roster {
         }
     }
 
-    /// Returns the number and the name of each node that is not revoked.
+    /// Returns the ID and the name of each node that is not revoked.
     pub fn members(&self) -> Vec<(u64, String)> {
         let members = self.nodes.iter().filter(|(_, (_, row))| row.revoked.is_none());
         members
@@ -157,8 +157,8 @@ impl Roster {
         }
     }
 
-    /// Copies the members and revocations of a fleet, so that its nodes can join the cluster. Its authority becomes the
-    /// cluster's if these credentials have its key and the cluster has none yet. Idempotent.
+    /// Copies the members and revocations of a fleet, so that its nodes can join the cluster. If the cluster has no
+    /// authority yet and `credentials` hold the private key of the fleet's authority, the cluster adopts it. Idempotent.
     pub async fn import(control: &dyn ControlStore, credentials: &Credentials) -> Result<(), UserError> {
         let (key, records) = credentials.snapshot();
         loop {
@@ -230,8 +230,8 @@ impl Roster {
 }
 
 impl Enrollment {
-    /// Brings the folder up to date with the roster, and returns the roster. Issues a certificate if the node has none that is valid for
-    /// long enough. The folder of a revoked node gets no certificate.
+    /// Updates the node's credentials folder from the roster, and returns the roster. Issues a certificate if the node
+    /// has none that is valid for long enough, unless the node was revoked.
     pub async fn refresh(&self, control: &dyn ControlStore) -> Result<Arc<Roster>, UserError> {
         let mut issued = None;
         loop {
@@ -281,8 +281,8 @@ impl Enrollment {
         worked.unwrap_or_else(|error| Err(UserError::new(&codes::DEFECT, error)))
     }
 
-    /// Returns `issued`, or else the certificate in the folder, if it is still valid for long enough. Otherwise issues
-    /// a new one.
+    /// Returns the current certificate if it is valid for long enough, and otherwise issues a new one. The current one
+    /// is `issued` if that is set, and otherwise the one in the credentials folder.
     fn current_or_new_certificate(
         &self,
         roster: &Roster,

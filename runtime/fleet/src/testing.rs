@@ -17,7 +17,7 @@ use crate::fleet_dir::{FleetDir, NODE_KEY};
 use crate::membership::CertificateStore as _;
 use crate::records::FleetRecords;
 
-/// When tests begin.
+/// The time at which test clocks start.
 pub(crate) const NOW: Timestamp = Timestamp(1_800_000_000_000);
 
 thread_local! {
@@ -28,17 +28,14 @@ thread_local! {
 pub(crate) struct ManualClock(AtomicU64);
 
 impl ManualClock {
-    /// One that stands at this time.
     pub(crate) fn at(now: Timestamp) -> Arc<Self> {
         Arc::new(Self(AtomicU64::new(now.0)))
     }
 
-    /// Lets time pass.
     pub(crate) fn advance(&self, milliseconds: u64) {
         self.0.fetch_add(milliseconds, Ordering::Relaxed);
     }
 
-    /// Sets it back.
     pub(crate) fn rewind(&self, milliseconds: u64) {
         self.0.fetch_sub(milliseconds, Ordering::Relaxed);
     }
@@ -54,7 +51,7 @@ impl Clock for ManualClock {
     }
 }
 
-/// A new folder.
+/// Creates a temporary folder that is removed when the test's thread exits.
 pub(crate) fn folder() -> PathBuf {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().to_owned();
@@ -62,7 +59,7 @@ pub(crate) fn folder() -> PathBuf {
     path
 }
 
-/// A fleet of nodes with the numbers 1 to `n`. The first one keeps the authority.
+/// Creates a fleet of nodes with the IDs 1 to `n`. The first node holds the certificate authority.
 pub(crate) fn fleet(n: usize) -> Vec<Credentials> {
     let clock = ManualClock::at(NOW);
     let keeper = Credentials::create(&folder(), 1, "node-1", Arc::clone(&clock) as _);
@@ -73,7 +70,7 @@ pub(crate) fn fleet(n: usize) -> Vec<Credentials> {
     nodes
 }
 
-/// Takes a node in without a connection. Its certificate begins by its own clock.
+/// Adds a node to `keeper`'s fleet without the join protocol. Its certificate is issued at the time on `clock`.
 pub(crate) fn enrol(keeper: &Credentials, node: u64, clock: Arc<dyn Clock>) -> Credentials {
     let path = folder();
     let name = format!("node-{node}");

@@ -66,7 +66,7 @@ pub(crate) fn to_server_name(name: &'static str) -> ServerName<'static> {
 pub(crate) enum TrustAnchor {
     /// Certificates from this authority, unless revoked or superseded.
     Fleet(AuthorityKey, Arc<Mutex<FleetRecords>>),
-    /// Certificates from the authority with this fingerprint, whose own certificate the peer must also present.
+    /// Certificates from the authority with this fingerprint. The peer must also present the authority's own certificate.
     Pinned(String),
 }
 

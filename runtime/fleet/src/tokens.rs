@@ -22,7 +22,7 @@ const PREFIX: &str = "anthill_join_";
 /// The subdirectory that holds the token files.
 const TOKENS_DIR: &str = "tokens";
 
-/// Time for which a token's file is retained after expiry, so that a late node learns why it is rejected.
+/// How long a token's file is kept after expiry, so that a node that joins too late is told that the token has expired.
 const RETENTION_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// A parsed join token. It does not implement `Debug`, so that its secret cannot be logged.
@@ -55,13 +55,13 @@ impl ParsedJoinToken {
 /// The tenants and groups that a join token lets a node serve.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct JoinRights {
-    /// If empty, a known node retains its tenants and a new node may serve all.
+    /// The tenants that the node may serve. If empty, a known node keeps its tenants and a new node may serve all.
     pub tenants: BTreeSet<TenantId>,
-    /// The groups of `tenants`. The node receives the facts that are shared with them.
+    /// The knowledge-sharing groups of those tenants. The node receives the facts that are shared with these groups.
     pub groups: BTreeSet<u32>,
 }
 
-/// The number and public key of the node that uses a token.
+/// The ID and public key of the node that uses a token.
 pub(crate) type TokenHolder = (u64, [u8; 32]);
 
 /// The stored form of a join token.
@@ -77,7 +77,7 @@ pub(crate) struct StoredJoinToken {
     /// The tenants that the node may serve. Empty if the token does not specify any.
     #[serde(default)]
     pub(crate) tenants: BTreeSet<TenantId>,
-    /// The groups of `tenants`.
+    /// The knowledge-sharing groups of those tenants.
     #[serde(default)]
     pub(crate) groups: BTreeSet<u32>,
 }

@@ -54,19 +54,19 @@ pub use self::signing::{GossipRejection, sign};
 /// Maximum size of a received message. Larger messages are rejected unread.
 pub const MESSAGE_BYTES_MAX: usize = 256 * 1024;
 
-/// Maximum difference between two nodes' sequence numbers for a stream at which the short form is used. Its
-/// single byte allows 127; this leaves a margin.
+/// The short encoding of a version vector is used only if two nodes' sequence numbers differ by at most this much in
+/// every stream. The encoding's single byte allows 127, so this leaves a margin.
 const SHORT_FORM_GAP: u64 = 100;
 
-/// Maximum number of partially replicated streams to track. Without a limit, a peer could invent any number of them.
+/// Maximum number of streams tracked in `Gossip::partial`. Without a limit, a peer could invent any number of them.
 const PARTIAL_STREAMS_MAX: usize = 4096;
 
-/// Number of neighbours per tenant with which a node compares hashes after they join. Neighbours are the next
-/// peers that serve the tenant, in a ring ordered by node number.
+/// Number of peers per tenant that count as neighbours, with which this node compares range hashes after they connect.
+/// They are the next peers that serve the tenant, in a ring ordered by node ID.
 const NEIGHBOURS: usize = 4;
 
-/// Maximum time by which a stream's sequence number may be ahead of the local clock, in milliseconds; see
-/// [`seq_at_start`]. A node whose clock is a year behind cannot establish links anyway.
+/// Maximum time, in milliseconds, by which the timestamp in a sequence number (see [`seq_at_start`]) may be ahead of
+/// the local clock. A node whose clock is a year behind cannot establish links anyway.
 const SEQ_AHEAD_MS_MAX: u64 = 366 * 24 * 60 * 60 * 1000;
 
 /// Settings of the [`Gossip`] state machine.
@@ -76,7 +76,7 @@ pub struct GossipConfig {
     pub me: GossipPeer,
     /// Seed for peer selection and jitter. Equal seeds give equal runs.
     pub seed: u64,
-    /// Number of peers to pull from per round. One or two are added when many messages are lost.
+    /// Number of peers to pull from per gossip round. One or two are added when many messages are lost.
     pub fanout: usize,
     /// Number of peers that new facts are pushed to.
     pub push_fanout: usize,
@@ -84,9 +84,9 @@ pub struct GossipConfig {
     pub message_bytes: usize,
     /// Maximum bytes sent to one peer per round. Pushes and replies beyond that are left to later rounds.
     pub peer_bytes: usize,
-    /// Number of rounds between two hash comparisons.
+    /// Number of gossip rounds between two comparisons of range hashes.
     pub repair_rounds: u64,
-    /// Number of rounds between two hash comparisons while newly joined neighbours remain unchecked.
+    /// Replaces `repair_rounds` while a newly connected neighbour has not had its first hash comparison.
     pub first_repair_rounds: u64,
     /// Burst size of the per-origin rate limit on received facts.
     pub burst_bytes: usize,
@@ -116,7 +116,7 @@ impl GossipConfig {
 /// An encoded message for a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GossipMessage {
-    /// The peer's node number.
+    /// The peer's node ID.
     pub to: u64,
     pub bytes: Vec<u8>,
 }
@@ -130,7 +130,7 @@ pub struct GossipOutput {
     /// Facts to persist: received facts that were new to the replica, and facts that this node wrote in response. The
     /// latter are pushed by [`Gossip::on_local_facts`] like any other local fact.
     pub new_facts: Vec<Fact>,
-    /// Origins that were found to have written two values under one stamp.
+    /// Origins that were caught equivocating: writing two different values with the same `Stamp`.
     pub offenders: BTreeSet<FactOrigin>,
     /// Number of rejected facts and messages, by reason.
     pub rejected: BTreeMap<GossipRejection, u64>,
@@ -170,7 +170,7 @@ pub struct GossipStats {
     pub rounds: u64,
     pub pulls_sent: u64,
     pub replies_received: u64,
-    /// The largest number of writes in one stream by which this replica trailed a peer in the last round.
+    /// The most writes that this replica was missing from any one stream, compared with a peer, in the last gossip round.
     pub lag: u64,
 }
 
@@ -188,17 +188,17 @@ pub struct Gossip {
     unchecked: BTreeSet<u64>,
     rng: fastrand::Rng,
     stats: GossipStats,
-    /// Progress in streams of other tenants, of which this node receives only a part. Never advertised as a complete
-    /// version.
+    /// Progress in the streams of tenants that this node does not serve. It receives only some of their facts, so these
+    /// sequence numbers are never advertised as complete versions.
     partial: VersionVector,
-    /// Peers that get pull requests in the long form, because the last exchange showed that they could not decode the
-    /// short form.
+    /// Peers whose pull requests use the long encoding of version vectors, because they could not decode the short one
+    /// in the last exchange.
     long_form: BTreeSet<u64>,
     /// Remaining bytes of each origin's rate limit.
     allowance: BTreeMap<FactOrigin, usize>,
     /// Bytes sent to each peer in the current round.
     sent_this_round: BTreeMap<u64, usize>,
-    /// For each peer, the last reported versions of its own streams, if it is ahead of this replica in them.
+    /// For each peer, the versions that it last reported for the streams that it writes, if this replica is behind in them.
     ahead: BTreeMap<u64, VersionVector>,
     /// Moving average of the fraction of pull requests that got a reply.
     reply_rate: f64,
@@ -282,8 +282,8 @@ impl Gossip {
         }
     }
 
-    /// Drops the advertised tenants that this node's certificate does not allow. Peers apply the same rule and would
-    /// reject them.
+    /// Limits the advertised tenants to those that this node's certificate allows, because peers would reject the
+    /// others.
     fn update_advertised_tenants(&mut self) {
         self.config.me.tenants.clone_from(&self.tenants);
         if let Some(allowed) = self.signer.as_ref().and_then(Signer::allowed_tenants) {
@@ -295,7 +295,7 @@ impl Gossip {
         &self.stats
     }
 
-    /// Returns, for each peer, how many of its own writes this replica lacks, according to the peer's last report.
+    /// Returns, for each peer, how many facts written by that peer are missing here, according to the peer's last report.
     pub fn lags(&self, replica: &Replica) -> BTreeMap<u64, u64> {
         let mine = replica.versions();
         let missing = |(stream, count): (&OriginStream, &u64)| {
@@ -400,8 +400,8 @@ impl Gossip {
         self.send(output, node, writing);
     }
 
-    /// Returns whether a fact may be sent to a peer: the peer may see it and, if this node wrote it, its certificate
-    /// allows it.
+    /// Returns whether a fact may be sent to a peer. The peer must be allowed to see it. If this node wrote the fact,
+    /// this node's certificate must also allow it.
     fn may_send(&self, replica: &Replica, fact: &Fact, peer: &GossipPeer) -> bool {
         let me = &self.config.me;
         let is_said = || {
@@ -416,8 +416,8 @@ impl Gossip {
         peer.audience().may_be_sent(replica, fact, &me.tenants) && is_said() && self.may_revoke(replica, fact)
     }
 
-    /// Returns whether a stream is advertised to peers. This node hides its own streams of tenants that it does not
-    /// advertise, or peers would request them in every round.
+    /// Returns whether a stream is advertised to peers. A stream that this node writes is hidden unless its tenant is
+    /// advertised too, because peers would otherwise request it in every round.
     fn is_advertised(&self, stream: OriginStream) -> bool {
         let me = &self.config.me;
         stream.origin.node != me.node || me.serves(stream.origin)
@@ -440,10 +440,10 @@ impl Gossip {
         signer.is_none_or(|signer| signer.may_revoke(replica, fact))
     }
 
-    /// Returns the signal to send along with evidence that goes to a peer outside its tenant.
+    /// If `fact` is evidence for a peer that does not serve its tenant, returns the signal that must be sent with it.
     ///
-    /// The signal may not have been shareable when its own stream was replicated, and no peer requests it again. Every
-    /// run is counted at the signal's own scope, so only evidence for that scope needs to carry it.
+    /// The signal is needed because it may not have been shareable when its stream was replicated, and peers never request
+    /// it again. Only evidence for the signal's own scope carries it, because every agent run is counted in that scope.
     fn accompanying_signal(&self, replica: &Replica, fact: &Fact, peer: &GossipPeer) -> Option<Fact> {
         let Fact::Cell { origin, key, .. } = fact else {
             return None;
@@ -556,8 +556,8 @@ impl Gossip {
         });
     }
 
-    /// Returns how many peers to add to the fanout to make up for lost messages. The reply rate is the square of the
-    /// delivery rate, because the request and its reply must both arrive.
+    /// Returns how many extra peers to pull from, to make up for lost messages. The thresholds apply to the reply rate,
+    /// which is the square of the delivery rate, because both the request and its reply must arrive.
     fn extra_fanout(&self) -> usize {
         match self.reply_rate {
             share if share > 0.75 => 0,
@@ -584,9 +584,9 @@ impl Gossip {
         self.sample_peers(1).pop()
     }
 
-    /// Takes the next unchecked neighbour. All nodes that serve a tenant hold the same facts for it, so a few
-    /// neighbours are enough to find the facts that a node has lost. If every peer compared hashes, a
-    /// restarted node would have to build a tree for each of them at once.
+    /// Takes the next neighbour (see `NEIGHBOURS`) with which no hashes have been compared yet. A few neighbours
+    /// suffice to find lost facts, because all nodes that serve a tenant hold the same facts for it. If every peer
+    /// compared hashes, a restarted node would have to build a hash tree for each of them at once.
     fn next_unchecked(&mut self) -> Option<u64> {
         let me = &self.config.me;
         let peers = &self.peers;
@@ -660,8 +660,8 @@ impl Gossip {
         self.send(output, peer.node, writing);
     }
 
-    /// Sends the peer that replied to a pull the facts that it lacks. Returns true if the peer is ahead and could not
-    /// decode the request's short form.
+    /// After a peer replied to a pull, sends it the facts that it lacks. Returns true if the peer is ahead and could
+    /// not decode the short version vector in the request.
     fn push_missing(
         &mut self,
         replica: &Replica,
@@ -823,8 +823,8 @@ impl Gossip {
         output.new_facts.extend(received.written);
     }
 
-    /// Returns the spans that a message completes. A stream with unproven facts does not advance, and is requested from
-    /// other peers.
+    /// Returns the spans by which a message advances this replica's versions. A stream does not advance if one of its
+    /// facts failed verification, and is then requested from other peers.
     fn completed_spans(
         &mut self,
         peer: &GossipPeer,
@@ -870,7 +870,7 @@ impl Gossip {
         }
     }
 
-    /// Writes tombstones for origins that equivocated. If signing is enabled, their own signatures must prove it.
+    /// Writes tombstones for origins that wrote two values with the same stamp. If signing is enabled, this must be proven.
     fn revoke_equivocators(
         &self,
         exchange: &mut dyn FactExchange,
@@ -984,7 +984,7 @@ impl Gossip {
     }
 }
 
-/// Returns whether both sides have the same streams, with sequence numbers close enough for the short form.
+/// Returns whether the short encoding can be used: both vectors have the same streams, with close enough sequence numbers.
 fn fits_short_form(mine: &VersionVector, theirs: &VersionVector) -> bool {
     mine.len() == theirs.len()
         && mine.iter().zip(theirs).all(|((stream, mine), (other, theirs))| {

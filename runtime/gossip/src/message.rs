@@ -1,11 +1,11 @@
 //! The wire format of gossip messages: a format version, a kind, and length-prefixed sections.
 //!
 //! Unknown sections and kinds from newer versions are skipped and not held against the sender. A version vector has two
-//! encodings. The long form names each stream, in about 14 bytes. The short form is for two nodes that hold the same
-//! streams, as they nearly always do: the low byte of each sequence number in stream order, and a hash over the streams
-//! and numbers. The reader picks the number with that low byte that is closest to its own, and checks the result
-//! against the hash; on a mismatch the long form follows. With 64 origins that is 75 bytes instead of 900, in every
-//! pull and reply.
+//! encodings. The long form names each stream, in about 14 bytes. The short form requires that both nodes hold the same
+//! streams, as they nearly always do. It has the low byte of each sequence number, in stream order, and a hash of the
+//! whole vector. The receiver expands each byte to the matching number closest to its own, and checks the hash. On a
+//! mismatch, the nodes fall back to the long form. With 64 origins, the short form takes 75 bytes instead of 900, in
+//! every pull and reply.
 
 use anthill_contracts::knowledge::signal::FactOrigin;
 use anthill_signals::facts::codec::bytes::{ByteReader, put_count, put_origin, put_varint};
@@ -27,7 +27,7 @@ pub(super) enum GossipMessageKind {
     Repair,
 }
 
-/// A span of a stream, and whether facts that the receiver may not see were omitted from it.
+/// A span of a stream. `is_partial` is set if facts were omitted from it because the receiver may not see them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct MessageSpan {
     pub(super) span: VersionSpan,
@@ -55,7 +55,7 @@ impl<'a> SignedBatchEncoder<'a> {
         }
     }
 
-    /// Adds a fact. Either all facts must have a proof, which may be empty, or none.
+    /// Adds a fact. `proof` must be `Some` (possibly empty) for every fact of a batch, or `None` for every fact.
     pub(super) fn push(&mut self, fact: &Fact, proof: Option<&[u8]>) {
         self.packer.push(fact);
         if let Some(proof) = proof {
@@ -64,7 +64,6 @@ impl<'a> SignedBatchEncoder<'a> {
         }
     }
 
-    /// Returns the number of facts.
     pub(super) const fn count(&self) -> usize {
         self.packer.count()
     }
@@ -128,7 +127,7 @@ impl MessageWriter {
         self.write_section(section::SHORT, &body);
     }
 
-    /// Writes facts and the spans that they complete. `common` lists the streams that both nodes hold, and may be
+    /// Writes facts and the version spans that they cover. `common` lists the streams that both nodes hold, and may be
     /// empty.
     pub(super) fn write_facts(
         &mut self,
@@ -186,11 +185,11 @@ pub(super) enum PeerVersions {
     Absent,
     /// A short form that does not match this replica's versions.
     Undecodable,
-    /// The versions, and whether they came in the short form, in which case both nodes hold the same streams.
+    /// The versions, and whether they used the short encoding (which implies that both nodes hold the same streams).
     Decoded(VersionVector, bool),
 }
 
-/// The facts of a message and the spans that they complete.
+/// The facts of a message and the version spans that they cover.
 #[derive(Debug, Default)]
 pub(super) struct FactPayload<'a> {
     pub(super) spans: Vec<MessageSpan>,

@@ -1,10 +1,10 @@
 //! A durability barrier for outgoing messages: a node sends no fact that it could still lose in a crash.
 //!
-//! A message may contain any fact that its node holds. If it were sent at once, it could publish evidence
-//! that a crash then loses: the other nodes would send that evidence back, and its run would be concluded
-//! again and counted twice. So messages wait while this node has local facts that are not yet durable. Other
-//! nodes' facts are already durable at their origin. Omitting the non-durable facts from messages would not
-//! work: if one has replaced a durable fact, its stream would have a gap that no version reveals.
+//! A message may contain any fact that its node holds. If it were sent at once, it could publish evidence that the
+//! sender then loses in a crash. The other nodes would send that evidence back, the sender would record the same
+//! outcome again, and the outcome would count twice. So messages wait while this node has local facts that are not yet
+//! durable. Other nodes' facts are already durable at their origin. Omitting the non-durable facts from messages would
+//! not work: if one has replaced a durable fact, its stream would have a gap that no version reveals.
 
 use std::mem;
 
@@ -12,8 +12,8 @@ use anthill_signals::facts::fact::Fact;
 
 use crate::GossipMessage;
 
-/// Maximum number of messages that wait for one batch. Further messages are dropped, and peers request their content
-/// again.
+/// Maximum number of messages that wait for one batch of facts to become durable. Further messages are dropped, and
+/// peers request their content again.
 pub const MESSAGES_MAX: usize = 256;
 
 /// Buffers messages until this node's facts are durable. Batches are written one at a time.
@@ -21,7 +21,7 @@ pub const MESSAGES_MAX: usize = 256;
 pub struct DurabilityBarrier {
     /// The output that waits for the next batch.
     next: DeferredGossip,
-    /// Whether the batch being written contains facts of this node.
+    /// Whether the batch that is being written to disk contains facts that this node authored.
     is_writing: bool,
 }
 
@@ -40,8 +40,8 @@ impl DurabilityBarrier {
         self.next.local_facts.extend(own.cloned());
     }
 
-    /// Returns the messages if they may be sent at once, and buffers them otherwise. Facts written while the messages
-    /// were produced must be recorded first.
+    /// Returns the messages if they may be sent at once, and buffers them otherwise. If producing the messages wrote
+    /// any facts, pass those to `record_facts` first.
     pub fn release_or_buffer(&mut self, mut sends: Vec<GossipMessage>) -> Vec<GossipMessage> {
         if self.next.local_facts.is_empty() && !self.is_writing {
             return sends;
@@ -51,7 +51,7 @@ impl DurabilityBarrier {
         Vec::new()
     }
 
-    /// Starts a batch with all facts recorded so far, and returns the output that waits for it.
+    /// Marks the start of a disk write of all facts recorded so far, and returns the output that must wait for that write.
     pub fn start_batch(&mut self) -> DeferredGossip {
         self.is_writing = !self.next.local_facts.is_empty();
         mem::take(&mut self.next)

@@ -9,7 +9,7 @@ use anthill_signals::facts::visibility::Audience;
 /// A node that takes part in gossip.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct GossipPeer {
-    /// The node number, as used in its origins.
+    /// The node's ID, as in `FactOrigin::node`.
     pub node: u64,
     /// The tenants that the node serves.
     pub tenants: BTreeSet<u128>,

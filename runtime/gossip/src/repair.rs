@@ -27,7 +27,7 @@ mod op {
     pub(super) const WANT: u8 = 3;
 }
 
-/// Sorted pairs of an entry's key hash and row hash.
+/// A sorted list with one (key hash, row hash) pair for each entry of the replica.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RangeHashTree(Vec<(u64, u64)>);
 

@@ -9,7 +9,7 @@
 //! requested from other peers. The same applies to a fact of a tenant that its node may not serve: the certificate that
 //! allows it may not have arrived yet.
 //!
-//! A signal's id is not private to its tenant, because every node learns which signals are similar. So a node that is
+//! Any node can learn another tenant's signal ids, because every node learns which signals are similar. So a node that is
 //! limited to some tenants may revoke a signal only if one of those tenants authored it and no other tenant shares it.
 //!
 //! A replaced key has signed old facts that still arrive through relays, but it may be compromised. Its
@@ -38,7 +38,7 @@ const DOMAIN_SEPARATOR: &[u8] = b"anthill fact 1\0";
 /// requested again.
 const VERIFICATIONS_MAX: usize = 512;
 
-/// Maximum number of unproven streams tracked per peer.
+/// Maximum number of streams per peer in `UnprovenStreams`.
 const UNPROVEN_STREAMS_MAX: usize = 1024;
 
 /// The reason why a fact or message from another node was rejected.
@@ -51,7 +51,7 @@ pub enum GossipRejection {
     Unproven,
     /// The origin is in the range reserved for zones, for which no node can sign.
     Zone,
-    /// The node may not serve the fact's tenant, or the tenant whose facts it revokes.
+    /// The fact's author node is not allowed to serve the fact's tenant, or the tenant whose facts it revokes.
     Tenant,
     /// An admission rule or a limit rejected the fact.
     Rule,
@@ -172,8 +172,8 @@ impl Signer {
         Self { node, signatures }
     }
 
-    /// Returns the proof to send with a fact: a new signature, or the proof that it arrived with. The proof is empty if
-    /// the fact arrived without one, for example from a file; the receiver then requests it from other peers.
+    /// Returns the proof to send with a fact: a new signature if this node can sign it, and otherwise the stored proof. If
+    /// there is none, as for a fact imported from a file, the proof is empty and the receiver asks other peers for the fact.
     pub(super) fn proof(&self, replica: &Replica, fact: &Fact) -> Proof {
         if self.can_sign(fact) {
             return Box::new(self.sign(fact));
@@ -204,8 +204,8 @@ impl Signer {
         allowed.is_none_or(|allowed| affects_only(fact, &allowed))
     }
 
-    /// Returns whether a tombstone's node may revoke the target signal, judging by the authors known here. If the
-    /// signal is unknown, the tombstone is accepted, because the signal may have been erased everywhere.
+    /// Returns whether the node that wrote a tombstone may revoke its target signal, given the signal's locally known
+    /// authors. A tombstone for an unknown signal is accepted, because the signal may have been erased everywhere.
     pub(super) fn may_revoke(&self, replica: &Replica, fact: &Fact) -> bool {
         let Fact::Tomb { tomb, .. } = fact else {
             return true;
@@ -228,7 +228,7 @@ impl Signer {
         })
     }
 
-    /// Returns whether this node's signature alone proves a fact.
+    /// Returns whether a signature by this node suffices as a fact's proof: it wrote the fact, which accuses no one.
     fn can_sign(&self, fact: &Fact) -> bool {
         fact.origin().node == self.node && accused_origin(fact).is_none()
     }
@@ -352,8 +352,8 @@ pub(super) fn affects_only(fact: &Fact, tenants: &BTreeSet<u128>) -> bool {
     concerned.all(|tenant| tenants.contains(&tenant))
 }
 
-/// Returns the tenant whose facts a tombstone revokes, on all nodes or on one. Equivocation is exempt, because it comes
-/// with a proof and any node may report it.
+/// If a tombstone revokes a whole tenant or origin, returns the affected tenant. Returns `None` if the reason is
+/// equivocation, because such a tombstone carries a proof and any node may write it.
 const fn revoked_tenant(fact: &Fact) -> Option<u128> {
     let Fact::Tomb { tomb, .. } = fact else {
         return None;
@@ -418,22 +418,21 @@ fn hash_fact(fact: &Fact) -> [u8; 32] {
     *hasher.finalize().as_bytes()
 }
 
-/// For each peer, the highest sequence number that it has sent in each stream with facts that it could not
-/// prove.
+/// For each peer, the streams in which it sent facts without valid proofs, with the highest sequence number sent in each.
 ///
-/// Facts up to that number are not requested from the same peer again, or they would be resent in every
-/// round. They are requested from other peers, and a hash comparison finds any that become provable later.
+/// Facts up to that number are not requested from the same peer again, because it would resend them in every round.
+/// They are requested from other peers, and a hash comparison finds any that become provable later.
 #[derive(Debug, Clone, Default)]
 pub(super) struct UnprovenStreams(BTreeMap<u64, VersionVector>);
 
 impl UnprovenStreams {
-    /// Returns how far `peer` has sent each unproven stream.
+    /// Returns the streams in which `peer` sent facts without valid proofs, each with the highest sequence number sent.
     pub(super) fn for_peer(&self, peer: u64) -> impl Iterator<Item = (&OriginStream, &u64)> {
         self.0.get(&peer).into_iter().flatten()
     }
 
-    /// Records a span that a peer sent in reply to the versions `mine`. The peer's own streams are exempt and
-    /// are requested again, because its key may just not have arrived yet.
+    /// Records a span that a peer sent in reply to the versions `mine`. Streams that the peer itself writes are not
+    /// recorded, and so are requested again, because the peer's public key may simply not have arrived yet.
     pub(super) fn record(
         &mut self,
         peer: u64,
@@ -453,7 +452,7 @@ impl UnprovenStreams {
         }
     }
 
-    /// Resets a node that joined or left: everything is requested from it again, and its own facts may now be provable.
+    /// Forgets what `node` has sent, and any records of the streams that it writes. Called when it joins or leaves.
     pub(super) fn forget(&mut self, node: u64) {
         self.0.remove(&node);
         for shown in self.0.values_mut() {

@@ -335,7 +335,7 @@ pub enum SpecError {
     /// A permanent child is always restarted, so it cannot be significant.
     #[error("child {id} is permanent and significant")]
     PermanentSignificant { id: ChildId },
-    /// A child is significant, which would be silently ignored without automatic shutdown.
+    /// A child is significant, but its supervisor has no automatic shutdown, so the flag would be silently ignored.
     #[error("child {id} is significant, but its supervisor has no automatic shutdown")]
     SignificantWithoutAutoShutdown { id: ChildId },
     /// Two children of one supervisor have the same id.

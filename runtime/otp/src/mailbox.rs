@@ -35,7 +35,7 @@ pub enum MailboxError {
     TimedOut,
 }
 
-/// The capacity of each lane in messages, including the one being handled.
+/// The capacity, in messages, of a mailbox's data and control queues (lanes). The message being handled counts too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MailboxBounds {
     pub data: usize,

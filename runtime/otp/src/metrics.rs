@@ -52,8 +52,7 @@ pub fn describe() {
     init_counters();
 }
 
-/// Initializes counters to zero. A counter that first appears with an event shows no increase, so its alert would not
-/// fire.
+/// Initializes counters to zero. Otherwise the first event would not show as an increase, and alerts would not fire.
 fn init_counters() {
     let kinds = [ChildKind::Worker, ChildKind::Supervisor].map(ChildKind::label);
     for strategy in [Strategy::OneForOne, Strategy::OneForAll, Strategy::RestForOne].map(Strategy::label) {

@@ -42,8 +42,8 @@ impl NameRegistry {
         })
     }
 
-    /// Registers `handle` under `name` as soon as the name is free. In a start function, the child's `start_within`
-    /// limits the wait.
+    /// Waits until `name` is free, and registers `handle` under it. There is no timeout, except for the child's
+    /// `start_within` if this is called from a start function.
     pub async fn claim<H>(&self, name: &str, handle: H) -> NameLease
     where
         H: Clone + Send + Sync + 'static,

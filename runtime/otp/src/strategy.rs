@@ -32,7 +32,7 @@ pub use machine::SupervisorMachine;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ChildSlot(pub u64);
 
-/// Identifies one run of a child. Never reused within a supervisor.
+/// Identifies one lifetime of a child, from a start to the next exit. Never reused within a supervisor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Incarnation(pub u64);
 
@@ -40,7 +40,7 @@ pub struct Incarnation(pub u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TimerId(pub u64);
 
-/// Identifies the caller that awaits a command's reply. Assigned by the shell.
+/// Identifies the caller that awaits a command's reply. Assigned by the supervisor's I/O layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct CallerId(pub u64);
 
@@ -53,7 +53,7 @@ pub struct StepContext {
     pub random: u64,
 }
 
-/// An input to the supervisor's state machine. `P` is the data that the shell needs to start a child.
+/// An input to the supervisor's state machine. `P` is the data that the I/O layer needs to start a child.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SupervisorInput<P> {
     /// Start the static children, in order.
@@ -95,7 +95,7 @@ pub enum ChildCommand<P> {
     /// Appends a child and starts it. If the start fails, the child is removed.
     Add {
         spec: ChildSpec,
-        /// The data that the shell needs to start the child.
+        /// The data that the I/O layer needs to start the child.
         payload: P,
     },
     /// Stops a child and keeps its spec, unless it is temporary.
@@ -144,7 +144,7 @@ pub enum CommandError {
     Stopping,
 }
 
-/// An action for the shell to perform.
+/// An action for the supervisor's I/O layer to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SupervisorAction<P> {
     /// Start a child in the background, with its `start_within` as the timeout. Report the result as `ChildStarted` or

@@ -93,7 +93,7 @@ impl Drop for TaskSupervisor {
     }
 }
 
-/// An actor that wraps one run of a task, and exits in the same way as the task.
+/// An actor that wraps one execution of a task. It exits normally if the task returns, and fails if the task panics.
 struct TaskActor;
 
 /// The result of a task. The error is the panic payload.

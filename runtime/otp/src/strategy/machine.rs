@@ -25,11 +25,11 @@ pub struct SupervisorMachine<P> {
     pub(super) ids: BTreeMap<ChildId, ChildSlot>,
     pub(super) phase: SupervisorPhase,
     pub(super) restarts: RestartWindow,
-    /// Exits to handle once the current sequence has finished.
+    /// Child exits to handle once the current `Sequence` has finished.
     pub(super) pending_exits: VecDeque<(ChildSlot, Exit)>,
     /// The child that failed to start during a group restart, with its error.
     pub(super) retry: Option<(ChildSlot, String)>,
-    /// Commands to handle once the current sequence has finished.
+    /// Commands to handle once the current `Sequence` has finished.
     pub(super) deferred: VecDeque<DeferredCommand<P>>,
     /// Children in the `Queued` state, oldest first. Terminated ones are skipped when dequeued.
     pub(super) queue: VecDeque<ChildSlot>,
@@ -319,7 +319,7 @@ impl<P: Clone> SupervisorMachine<P> {
     }
 }
 
-/// Maximum number of commands that wait for a sequence to finish.
+/// Maximum number of commands that wait for a `Sequence` to finish.
 pub(super) const DEFERRED_MAX: usize = 64;
 
 impl<P: Clone> SupervisorMachine<P> {
@@ -383,8 +383,8 @@ impl<P: Clone> SupervisorMachine<P> {
         Ok(())
     }
 
-    /// Starts a child concurrently with its siblings under `OneForOne`, and in a sequence otherwise, because order then
-    /// matters.
+    /// Starts a child for an `Add` or `Restart` command. Under `OneForOne`, it may start concurrently with its
+    /// siblings. The other strategies use a `Sequence`, because start order matters to them.
     fn start_by_command(&mut self, slot: ChildSlot, origin: StartReason) {
         match self.spec.strategy {
             Strategy::OneForOne => self.start_or_queue(slot, origin),

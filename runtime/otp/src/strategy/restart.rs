@@ -14,7 +14,7 @@ use super::{
 use crate::child_spec::{AutoShutdown, ChildSpec, Restart, StopOrder, Strategy};
 
 impl<P: Clone> SupervisorMachine<P> {
-    /// Starts a child now, or as soon as fewer siblings are starting.
+    /// Starts a child now, or queues it if `starts_max` siblings are already starting.
     pub(super) fn start_or_queue(&mut self, slot: ChildSlot, origin: StartReason) {
         if self.starting < self.spec.starts_max.max(1) {
             self.start(slot, origin);
@@ -37,7 +37,7 @@ impl<P: Clone> SupervisorMachine<P> {
         });
     }
 
-    /// Frees the concurrency slot of a finished start, successful or not, and starts queued children.
+    /// Records that a start has finished, successfully or not, and starts as many queued children as `starts_max` allows.
     pub(super) fn finish_start(&mut self) {
         self.starting -= 1;
         while self.starting < self.spec.starts_max.max(1)
@@ -251,7 +251,7 @@ impl<P: Clone> SupervisorMachine<P> {
         self.start_sequence(sequence);
     }
 
-    /// Continues the current phase.
+    /// Does the next work of the current `SupervisorPhase`.
     pub(super) fn advance(&mut self) {
         match self.phase {
             SupervisorPhase::Sequence(_) => self.advance_sequence(),
@@ -261,18 +261,18 @@ impl<P: Clone> SupervisorMachine<P> {
         }
     }
 
-    /// Whether the current sequence has yet to stop this child.
+    /// Whether the current `Sequence` has yet to stop this child.
     pub(super) fn is_awaiting_stop(&self, slot: ChildSlot) -> bool {
         matches!(&self.phase, SupervisorPhase::Sequence(sequence) if sequence.stops.contains(&slot))
     }
 
-    /// Whether exits and retries must be deferred, because a sequence is in progress and is not waiting out
-    /// its backoff delay.
+    /// Whether exits and retries must be deferred. True while a `Sequence` is in progress, except during its backoff
+    /// delay.
     pub(super) fn is_busy(&self) -> bool {
         matches!(&self.phase, SupervisorPhase::Sequence(sequence) if sequence.pause.is_none())
     }
 
-    /// Handles a failed start within a sequence.
+    /// Handles a child that failed to start during a `Sequence`.
     pub(super) fn on_sequence_start_failed(&mut self, slot: ChildSlot, error: String) {
         let SupervisorPhase::Sequence(sequence) = &self.phase else {
             return;
@@ -292,7 +292,8 @@ impl<P: Clone> SupervisorMachine<P> {
         }
     }
 
-    /// Handles the work that waited for a sequence: first exits in order, then the retry, then commands.
+    /// Handles the work deferred during a `Sequence`: first child exits, in order, then a failed start's retry, then
+    /// commands.
     pub(super) fn handle_deferred(&mut self) {
         while !self.is_busy() && !self.is_ending() {
             if let Some((slot, exit)) = self.pending_exits.pop_front() {
@@ -406,7 +407,7 @@ impl<P: Clone> SupervisorMachine<P> {
         self.handle_deferred();
     }
 
-    /// Stops the last child in the stop list that is still alive. Returns `true` if none is left.
+    /// Stops the last live child in the current phase's `stops` list. Returns `true` if no live child is left in it.
     fn stop_next(&mut self) -> bool {
         loop {
             let (SupervisorPhase::Sequence(Sequence { stops, .. })
@@ -463,7 +464,7 @@ impl<P: Clone> SupervisorMachine<P> {
         self.remove(slot);
     }
 
-    /// Removes and returns a child's pending exit, which a later decision has superseded.
+    /// Removes and returns a child's deferred exit. Called when a later decision makes handling that exit unnecessary.
     pub(super) fn take_pending_exit(&mut self, slot: ChildSlot) -> Option<Exit> {
         let at = self
             .pending_exits

@@ -13,7 +13,7 @@ pub(super) struct Child<P> {
     pub(super) spec: ChildSpec,
     pub(super) payload: P,
     pub(super) state: ChildState,
-    /// The number of consecutive restarts. Reset by a run that lasts for the intensity's period.
+    /// The number of consecutive restarts. Reset if the child stays up for `Intensity::period`.
     pub(super) attempts: u32,
 }
 
@@ -21,7 +21,7 @@ pub(super) struct Child<P> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ChildState {
     Down(DownReason),
-    /// Waiting until fewer siblings are starting.
+    /// Waiting to start, because `starts_max` siblings are already starting.
     Queued(StartReason),
     Starting {
         incarnation: Incarnation,
@@ -45,9 +45,9 @@ pub(super) enum DownReason {
     Ended,
     /// It was terminated by command, or a start by command failed. Only a command starts it.
     Terminated,
-    /// The current sequence or retry will start it.
+    /// The current `Sequence`, or the retry of a failed one, will start it.
     AwaitingStart,
-    /// It exited, and the exit is handled after the current sequence.
+    /// It exited, and the exit is handled after the current `Sequence`.
     ExitPending,
 }
 
@@ -94,7 +94,7 @@ pub(super) enum StopStage {
 /// What happens to a child once it has stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum PostStopAction {
-    /// It stays down until the sequence that stopped it starts it again.
+    /// It stays down until the `Sequence` that stopped it starts it again.
     Wait,
     StayDown,
     /// It never finished starting, and is removed.
@@ -128,18 +128,18 @@ impl ChildState {
 #[derive(Debug, Clone)]
 pub(super) enum SupervisorPhase {
     New,
-    /// An ordered operation: init, a group restart, or a start by command among dependent siblings.
+    /// An ordered operation is in progress: init, a group restart, or a start by command under any strategy but `OneForOne`.
     Sequence(Sequence),
     Idle,
     Ending(PendingShutdown),
     Ended,
 }
 
-/// A series of stops, followed by a pause and a series of starts.
+/// An ordered operation on children: stop some, wait for a delay, then start some.
 #[derive(Debug, Clone)]
 pub(super) struct Sequence {
     pub(super) goal: SequenceGoal,
-    /// In start order, and processed in reverse.
+    /// The children to stop. Listed in start order, and stopped in reverse.
     pub(super) stops: Vec<ChildSlot>,
     pub(super) delay: Duration,
     pub(super) pause: Option<TimerId>,
@@ -152,7 +152,7 @@ pub(super) enum SequenceGoal {
     /// The first start of the static children.
     Init,
     GroupRestart,
-    /// A start by command among siblings that depend on each other.
+    /// One child's start by command, under `OneForAll` or `RestForOne`.
     Single(StartReason),
 }
 
@@ -172,11 +172,11 @@ impl Sequence {
 #[derive(Debug, Clone)]
 pub(super) struct PendingShutdown {
     pub(super) outcome: SupervisorOutcome,
-    /// In start order, and processed in reverse.
+    /// The children to stop. Listed in start order, and stopped in reverse.
     pub(super) stops: Vec<ChildSlot>,
 }
 
-/// A command that is waiting for a sequence to finish.
+/// A command that is waiting for a `Sequence` to finish.
 #[derive(Debug, Clone)]
 pub(super) struct DeferredCommand<P> {
     pub(super) caller: CallerId,

@@ -21,8 +21,8 @@ use crate::strategy::{
     SupervisorEvent, SupervisorInput, SupervisorMachine, SupervisorOutcome, TimerId,
 };
 
-/// Maximum number of exits of unknown actors that are buffered while a start is in progress. One of them may be the
-/// starting child.
+/// Maximum number of buffered exit reports from unknown actors. They are buffered while a start is in progress, because
+/// one of them may come from the child that is starting.
 const STRAY_EXITS_MAX: usize = 256;
 
 /// One incarnation of a child, from its start until its task has finished.
@@ -103,8 +103,8 @@ impl SupervisorShell {
         self.outcome.take()
     }
 
-    /// Starts the static children. Returns an outcome if init did not complete, in which case all of them have been
-    /// stopped again.
+    /// Starts the static children. Returns the supervisor's outcome if that fails, after stopping the children that had
+    /// started.
     pub(super) async fn init(&mut self) -> Option<SupervisorOutcome> {
         self.feed(SupervisorInput::Init);
         while self.machine.is_starting() || (self.machine.is_ending() && !self.machine.has_ended()) {
