@@ -1,11 +1,11 @@
 //! Routes for the audit log and for verifying journals.
 //!
-//! Verification can take longer than a request may. The response then starts with whitespace, which JSON allows, and
-//! ends with the report. Clients need no special handling, and proxies do not mistake the silence for a broken
-//! connection. This avoids storing reports and having clients poll for them.
+//! Verification can take longer than the request timeout. The response then starts with whitespace, which JSON allows, and
+//! ends with the report. Clients need no special handling, and proxies do not mistake the silence for a broken connection.
+//! This avoids storing reports and having clients poll for them.
 //!
-//! The store runs one audit at a time. Each tenant may therefore have only one queued or running, so it
-//! delays other tenants by at most one audit.
+//! The store runs one verification at a time. A tenant may therefore have only one queued or running, so that it delays
+//! other tenants by at most one verification.
 
 use std::sync::Arc;
 use std::time::Duration;

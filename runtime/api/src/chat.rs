@@ -33,8 +33,8 @@ const MESSAGE_ID_PREFIX: &str = "message-";
 /// The end user who holds a chat token.
 pub(crate) struct EndUser {
     pub(crate) conversations: Arc<dyn Conversations>,
-    /// The conversations service with the `viewer` role, used for feedback. A viewer's verdict counts as an
-    /// end user's, which never replaces a verdict from another source.
+    /// The conversations service with the `viewer` role, used for feedback. A viewer's verdict counts as end-user feedback,
+    /// which never replaces a verdict from another source.
     pub(crate) as_viewer: Arc<dyn Conversations>,
     pub(crate) terms: ChatTokenRequest,
 }
@@ -110,8 +110,8 @@ impl EndUser {
         }
     }
 
-    /// If `message` has the ID generated for an earlier message that was sent without one, returns that message's
-    /// `seq`. Fails if their texts differ.
+    /// Detects a resent message: if the ID of `message` is one that was generated for an earlier message without an ID,
+    /// returns the earlier message's `seq`. Fails if the two texts differ.
     async fn seq_of_generated_id(
         &self,
         row: &ConversationRow,
@@ -268,7 +268,7 @@ async fn history(
     ))
 }
 
-/// Converts an entry into a UI message and its sort position. A reply follows the last message that it answers.
+/// Converts an entry into a UI message and its sort position. A reply sorts after the last message that it answers.
 fn ui_message(entry: ConversationEntry) -> Option<(u64, Value)> {
     let parts = |text: &str| json!([{ "type": "text", "text": text }]);
     match entry.event {

@@ -111,7 +111,7 @@ impl DaemonClient {
             .await
     }
 
-    /// Returns the services that the key may use, restricted to `tenant` if one is given for a multi-tenant key.
+    /// Returns the services that the API key may use. If the key has access to all tenants, `tenant` restricts them to one.
     pub fn services(&self, tenant: Option<TenantId>) -> CallerServices {
         let exchange = self.transport.for_tenant(tenant);
         let jobs = Arc::new(JobsClient(exchange.clone()));

@@ -50,7 +50,7 @@ struct ConversationEventsQuery {
     after: u64,
 }
 
-/// Filters for the list of conversations. A filtered page may be short or empty although it has a `next`.
+/// Filters for the list of conversations. A filtered page may be short or empty even if `next` shows that more follow.
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 struct ConversationsQuery {

@@ -42,7 +42,7 @@ const LESSONS_HEADER: &str = "anthill-lessons";
 /// The response header that names the job of a call.
 const JOB_HEADER: &str = "anthill-job";
 
-/// The response header that lists the hints that the provider's protocol does not support.
+/// The response header that lists the request fields that were ignored because the provider's protocol lacks them.
 const IGNORED_HEADER: &str = "anthill-ignored";
 
 /// The maximum number of names in [`IGNORED_HEADER`].
@@ -218,7 +218,7 @@ async fn call(
     Ok(response)
 }
 
-/// Appends the lessons for a prompt to a request's system prompt, and makes their receipt the id of its response.
+/// Recalls lessons for `task` and appends them to the request's system prompt. The response's id will contain the receipt.
 async fn add_lessons(
     session: &CallerSession,
     kind: &str,

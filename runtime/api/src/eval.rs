@@ -1,9 +1,8 @@
 //! Derives an eval from a finished job: the job as it was submitted, and its outcome.
 //!
-//! The eval expects only what a program can compare: the job's final status, its score from the checks, and
-//! the parts of the result that another run would repeat. A model's text differs between runs. A program's
-//! output does not, unless the program was shown knowledge from other jobs, because an eval runs without that
-//! knowledge.
+//! The eval expects only what a program can compare: the job's final status, its score from the checks, and the parts of the
+//! result that another run would repeat. A model's text differs between runs. A program's output is repeatable, unless the
+//! program was shown knowledge from other jobs, which an eval does not get.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -229,8 +228,8 @@ fn expectations(spec: &JobSpec, job: &JobRow, result: &Value, scan: &EvalJournal
     }
 }
 
-/// Returns conditions on the top-level values of a result. `varies` means that models or lessons contributed
-/// to it, so it differs between runs and only booleans get conditions.
+/// Returns conditions on the top-level values of a result. Set `varies` if models or lessons contributed to the result. Only
+/// booleans then get conditions, because other values differ between runs.
 fn conditions(result: &Value, varies: bool) -> Vec<PlanCondition> {
     let constant = |value: &Value| match value {
         Value::Bool(truth) => Some(Constant::Truth(*truth)),

@@ -124,9 +124,8 @@ pub(crate) fn last_event_id<T: FromStr>(headers: &HeaderMap) -> Result<Option<T>
     })
 }
 
-/// Encodes an update as an event. If the job will continue by itself after an error, a delay notice replaces
-/// the end event, and the client reconnects from its last frame. `end_id`, if given, is the ID of the
-/// stream's last event.
+/// Encodes an update as an event. If the job will continue by itself after an error, a `delay` event replaces the `end`
+/// event, and the client reconnects from its last frame. `end_id`, if given, becomes the ID of either event.
 pub(crate) fn encode_update(
     update: Result<JobUpdate, UserError>,
     end_id: Option<&dyn Display>,

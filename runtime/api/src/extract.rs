@@ -18,8 +18,8 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::problem::Problem;
 
-/// The caller of a request, and the services that it may use. The server adds it to a request after authentication, and
-/// no handler runs without it.
+/// The caller of a request, and the services that the caller may use. The server attaches this to a request after
+/// authentication, and no handler runs without it.
 #[derive(Clone)]
 pub(crate) struct CallerSession {
     pub(crate) caller: Caller,

@@ -29,12 +29,12 @@ pub struct InProcessApi {
     pub(crate) connection: http::Extensions,
     /// Becomes true when the server stops.
     pub(crate) stopping: Option<watch::Receiver<bool>>,
-    /// The outer request's bearer key or socket user, if it has one.
+    /// The credential of the client's own request, if any: its bearer key or its Unix socket user.
     pub credential: Option<Credential>,
 }
 
-/// The credential of an in-process request. It never grants the daemon owner's access to host paths, because
-/// a browser may hold it.
+/// The credential of an in-process request. A browser may hold it, so it never grants access to host paths, even to the
+/// daemon's owner.
 #[derive(Clone)]
 pub(crate) struct DelegatedCredential(pub(crate) Credential);
 

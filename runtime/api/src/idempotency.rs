@@ -1,12 +1,12 @@
 //! Idempotent requests: a request with an `idempotency-key` runs once, and every retry gets the first response, even
 //! after a restart.
 //!
-//! A caller whose connection breaks does not know whether its request ran. A request with a key therefore
-//! keeps running after its connection closes, and its response is stored before it is sent. Only successes
-//! are stored: a rejected request may succeed on a retry, and an invalid one is simply rejected again. The
-//! status cannot distinguish the two, since a bad configuration also causes 400. A response that contains a
-//! secret is never stored; a retry is rejected with a message that names what the first request created. This
-//! is middleware, so that the services need not each repeat the logic that job submission has.
+//! A caller whose connection breaks does not know whether its request ran. A request with a key therefore keeps running
+//! after its connection closes, and its response is stored before it is sent. Only successes are stored, because a temporary
+//! rejection may succeed on a retry, and an invalid request is simply rejected again. The status code cannot distinguish
+//! those two cases, since a bad configuration also causes 400. A response that contains a secret is never stored; a retry is
+//! rejected with a message that names what the first request created. This is middleware, so that each service need not
+//! implement idempotency itself, as job submission does.
 //!
 //! The daemon may die after a request takes effect but before its response is stored. Most requests can safely run
 //! again in that case. For the [others](AT_MOST_ONCE), the start is recorded beforehand, and a retry is rejected.
@@ -86,14 +86,14 @@ const AT_MOST_ONCE: [&str; 7] = [
     "/resolve",
 ];
 
-/// The reason for rejecting a retry of such a request if its outcome was not recorded.
+/// The reason for rejecting the retry of an `AT_MOST_ONCE` request whose outcome was not recorded.
 const OUTCOME_UNKNOWN: &str = "the outcome of the first request with this idempotency key is unknown: check whether it \
                            took effect, and if not, resend it with a new key";
 
 /// The reason for rejecting a retry that arrives too early.
 const IN_FLIGHT: &str = "the first request with this idempotency key is still in flight";
 
-/// A response extension that marks a response with a secret. It holds the message with which a retry is rejected.
+/// A response extension that marks a response as containing a secret. It holds the message with which a retry is rejected.
 #[derive(Clone)]
 pub(crate) struct OneTimeSecret(pub(crate) String);
 
@@ -226,8 +226,8 @@ impl IdempotencyGuard {
         response
     }
 
-    /// Stores the response, or frees the key. Retries during a database outage, because other nodes reject a key that
-    /// stays claimed.
+    /// Stores the response, or frees the key if `given` is `None`. Retries during a database outage, because other nodes
+    /// reject a key that stays claimed.
     async fn finish(&self, given: Option<IdempotentResponse>) {
         loop {
             let ending = match given.clone() {

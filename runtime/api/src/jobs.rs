@@ -45,7 +45,7 @@ const SEARCHED_JOBS_MAX: usize = 10_000;
 
 const FRAMES_PER_READ: usize = 64;
 
-/// The size at which a page of frames is full, whatever its limit, because some frames contain long lists.
+/// A page of frames ends at this size even if it is below its row limit, because some frames contain long lists.
 const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The `Cache-Control` value for a blob, which never changes and is private to its reader.
@@ -393,7 +393,7 @@ async fn forecast(session: CallerSession, InBody(spec): InBody<JobSpec>) -> Resu
     Ok(Json(session.services.control.forecast(spec).await?))
 }
 
-/// Rejects a job whose tenant, submitter or trace conflicts with the request. The tenant `default` counts as
+/// Rejects a job that sets `submitter` or `trace`, or names a tenant other than the caller's. The tenant `default` counts as
 /// unspecified, because clients send it for a job that names none.
 fn check_sender(spec: &JobSpec, caller: &Caller) -> Result<(), Problem> {
     let names_another = |own: &&TenantId| spec.tenant != **own && spec.tenant != TenantId::default();

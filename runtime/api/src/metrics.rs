@@ -14,7 +14,7 @@ pub const ENDPOINT_CALLS: &str = "anthill_api_endpoint_calls_total";
 /// Open connections, by `listener`: `http` or `socket`.
 pub const CONNECTIONS: &str = "anthill_api_connections";
 /// Connections that arrived at the connection limit, by `listener`. To admit one, the server closes the oldest
-/// unauthenticated connection, or else the idle ones. If there are none, the new connection is closed.
+/// unauthenticated connection or, failing that, the idle ones. If none can be closed, it closes the new connection.
 pub const REFUSED_CONNECTIONS: &str = "anthill_api_refused_connections_total";
 /// The expiry time of the server's TLS certificate, in seconds since 1970.
 pub const CERTIFICATE_END: &str = "anthill_api_certificate_end_seconds";

@@ -1,9 +1,8 @@
 //! Pagination: page sizes and cursors.
 //!
-//! An append-only list is paginated by position. In any other list, a page starts after the sort key of the
-//! previous page's last row. With positions, removing a row between two requests (such as by revoking a key)
-//! would cause another to be skipped. These lists are limited in size, so they are read in full and paginated
-//! here.
+//! An append-only list is paginated by position. In any other list, a page starts after the sort key of the previous page's
+//! last row. Positions would not work there, because removing a row between two requests (such as by revoking a key) would
+//! cause another to be skipped. Such lists are limited in size, so they are read in full and paginated here.
 
 use std::ops::Range;
 

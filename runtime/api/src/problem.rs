@@ -180,8 +180,8 @@ fn is_one_of(code: &Code, others: &[&Code]) -> bool {
     others.iter().any(|other| other.id == code.id)
 }
 
-/// Returns the HTTP status for an error code. The status follows from the code's process exit code, except
-/// for the codes listed here. Only a defect is an internal server error.
+/// Returns the HTTP status for an error code. It is derived from the error's process exit code, except for the special cases
+/// in this function. Only a bug in anthill is an internal server error.
 pub fn http_status(code: &Code) -> StatusCode {
     let is = |others: &[&Code]| is_one_of(code, others);
     if is(&[&codes::CALLER_UNKNOWN]) {

@@ -213,8 +213,8 @@ fn redact_value(value: &mut Value, paths: &[PrivatePath], origin: TextOrigin) ->
     has_changed
 }
 
-/// Reduces each input path that is still absolute to its last component. Such a path remains if the daemon's
-/// owner submitted it, or if its directory is no longer configured.
+/// Replaces each absolute input path with its last component. A path is still absolute at this point if the daemon's owner
+/// submitted it, or if its directory is no longer configured.
 fn redact_inputs(inputs: &mut Value) -> bool {
     let mut has_changed = false;
     for input in inputs.as_array_mut().into_iter().flatten() {

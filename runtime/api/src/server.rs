@@ -391,10 +391,10 @@ struct Authentication {
     /// Limits the large bodies in memory, over all callers.
     large_bodies: Arc<Semaphore>,
     large_bodies_per_tenant: Arc<TenantSemaphores>,
-    /// Limits the total size of each tenant's large bodies that wait for a model or an agent.
+    /// Limits, per tenant, the total size of large request bodies held in memory while they wait for a model or an agent.
     waiting_bytes: Arc<TenantSemaphores>,
-    /// The maximum wait for a large-body permit. It leaves time for the request itself, which could otherwise time out
-    /// just after it starts.
+    /// The maximum wait for a `large_bodies` permit. It is shorter than the request timeout, so that a request does not time
+    /// out just after it starts.
     permit_timeout: Duration,
 }
 
@@ -437,8 +437,8 @@ fn holds_large_bodies(request: &Request) -> bool {
     path.ends_with(DIFF_SUFFIX) || (path != UPLOADS_PATH && !is_small)
 }
 
-/// Buffers the body of a request that may wait a long time for a model. Its size is charged to `share`, the
-/// tenant's byte allowance, so the request need not hold a large-body permit.
+/// Buffers the body of a request that may wait a long time for a model. `share` is the tenant's byte allowance. The body's
+/// size is charged to it, so that the request need not hold a `large_bodies` permit.
 async fn buffer_body(request: Request, share: Arc<Semaphore>) -> Result<Request, Problem> {
     let (mut head, body) = request.into_parts();
     let bytes = axum::body::to_bytes(body, ENDPOINT_BYTES_MAX)
@@ -559,8 +559,8 @@ impl AuthenticatedCaller {
     }
 }
 
-/// A large response body that holds its request's permit until the connection can accept more data, which means that
-/// the client has read nearly all of it.
+/// A large response body that holds its request's memory permit. The permit is released once the connection can accept more
+/// data, which means that the client has read nearly all of the body.
 struct BodyWithPermit {
     body: Body,
     _permit: Option<OwnedSemaphorePermit>,
@@ -584,8 +584,8 @@ impl HttpBody for BodyWithPermit {
     }
 }
 
-/// Wraps a body so that it ends once its caller no longer authenticates, which cuts off the streams of a revoked or
-/// expired key. Until then, the request holds its permit.
+/// Wraps a response body so that it ends once its caller's credential is no longer valid. This cuts off the streams of a
+/// revoked or expired key. The permit in `place` is held until the body ends.
 fn while_authenticated(body: Body, caller: AuthenticatedCaller, place: Option<OwnedSemaphorePermit>) -> Body {
     let mut rounds = time::interval(REAUTHENTICATE_INTERVAL);
     // Skip the immediate first tick, because the request was just authenticated.
@@ -606,8 +606,8 @@ fn while_authenticated(body: Body, caller: AuthenticatedCaller, place: Option<Ow
     Body::from_stream(pieces)
 }
 
-/// Returns the caller's credential: the key that it sends, or else its socket user. A malformed key counts as a wrong
-/// one.
+/// Returns the caller's credential: its API key if it sends one, and its Unix socket user otherwise. A malformed key is
+/// treated like a wrong key.
 fn extract_credential(headers: &HeaderMap, user: Option<u32>) -> Result<Credential, Problem> {
     let refused = |message: &str| Problem(UserError::new(&codes::CALLER_UNKNOWN, message));
     let Some(value) = headers.get(AUTHORIZATION) else {

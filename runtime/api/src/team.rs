@@ -21,7 +21,7 @@ pub struct TeamMember {
     pub job_id: JobId,
     /// The task's depth in the delegation tree. Its parent is the nearest preceding task with a lower depth.
     pub depth: usize,
-    /// The name of the node that runs the task's child job, or the child job that contains the task.
+    /// The name of the node that runs the task's child job. For a task inside a child job, the node that runs that job.
     pub runs_on: Option<String>,
     /// The task. If it has a child job, its cost includes that job's subtasks.
     pub task: TaskRow,
@@ -121,7 +121,7 @@ pub fn branch_prefix(depth: usize) -> String {
         .unwrap_or_default()
 }
 
-/// Returns the job and the task that hold a task's steps. For a task with a child job, that is the child's first task.
+/// Returns the job and task under which a task's steps are recorded: its child job's first task if any, otherwise itself.
 pub fn step_location(job_id: JobId, task: &TaskRow) -> (JobId, TaskId) {
     task.child.as_ref().map_or((job_id, task.task_id), |child| {
         (

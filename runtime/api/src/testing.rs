@@ -67,36 +67,36 @@ use serde_json::{Value, json};
 
 use crate::extract::CallerSession;
 
-/// How long it takes to verify the journal of a silent job.
+/// How long the mock takes to verify a journal if the job is `Behind::Silence`.
 pub(crate) const WALK_TIME: Duration = Duration::from_mins(5);
 
-/// A path of the daemon's machine, at which nothing can be written.
+/// The host path that the mock's disk-full error names.
 pub(crate) const FULL_DISK: &str = "/srv/anthill/journal.db";
 
-/// What follows the last frame of a job for its watchers.
+/// What a job's watchers receive after its last frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Behind {
-    /// The end, as the job's row tells it.
+    /// The job's end, taken from its row.
     End,
-    /// Nothing for ever.
+    /// Nothing; the stream never ends.
     Silence,
     /// An error.
     Failing,
 }
 
-/// The only job of its colony.
+/// Mock job services that contain a single job.
 pub(crate) struct OneJob {
     pub(crate) row: JobRow,
     pub(crate) frames: Vec<Frame>,
     pub(crate) calls: Vec<CallView>,
     pub(crate) body: Blob,
     pub(crate) behind: Behind,
-    /// Under which keys it was submitted.
+    /// The idempotency key of each submission.
     pub(crate) keys: Mutex<Vec<Option<String>>>,
 }
 
 impl OneJob {
-    /// A job that has ended well, with as many frames, the first of which has this number of letters in it.
+    /// Creates a successful job with `frames` frames, each containing a text of `letters` characters.
     pub(crate) fn new(frames: u64, letters: usize) -> Self {
         let job_id = JobId::new(1, 1);
         let frame = |seq| Frame {
@@ -124,7 +124,7 @@ impl OneJob {
         }
     }
 
-    /// The request of a caller who sees this job.
+    /// Returns a session for a caller who can see this job.
     pub(crate) fn session(self: Arc<Self>) -> CallerSession {
         CallerSession {
             caller: Caller::owner(),
@@ -132,7 +132,7 @@ impl OneJob {
         }
     }
 
-    /// The answer to a question after this job.
+    /// Returns the result of `find` if `job_id` is this job, and a not-found error otherwise.
     fn of<T: Send + 'static>(&self, job_id: JobId, find: impl FnOnce() -> T) -> PortFuture<'_, T> {
         let answer = if job_id == self.row.job_id {
             Ok(find())
@@ -161,7 +161,7 @@ impl OneJob {
     }
 }
 
-/// Returns a refund in the job's ledger; one that waits has a request for approval.
+/// Returns a `refund` call in this state. A waiting call has an approval request.
 pub(crate) fn call(position: u8, state: CallState) -> CallView {
     let id = [position; 16];
     let digest = Digest::of(b"a call");
@@ -274,7 +274,7 @@ impl JobReads for OneJob {
         Box::pin(ready(Err(missing)))
     }
 
-    /// Takes long where the job is silent.
+    /// Takes `WALK_TIME` if the job is `Behind::Silence`.
     fn verify(&self, _: Option<JobId>) -> PortFuture<'_, AuditReport> {
         let report = AuditReport {
             jobs: 1,
@@ -360,7 +360,7 @@ impl JobControl for OneJob {
     }
 }
 
-/// Everything that tests of jobs do not ask for.
+/// A stub for all the services that the job tests do not use.
 struct Nothing;
 
 fn nothing<T: Send + 'static>() -> BoxFuture<'static, Result<T, UserError>> {
@@ -447,7 +447,7 @@ impl HoldControl for Nothing {
 }
 
 impl TenantReads for Nothing {
-    /// The disk on which they would be is full.
+    /// Always fails with a disk-full error.
     fn tenants(&self) -> PortFuture<'_, Vec<TenantRow>> {
         let message = format!("`{FULL_DISK}`: no space left");
         Box::pin(ready(Err(UserError::new(&codes::DISK_FULL, message))))
@@ -561,7 +561,7 @@ impl BundleControl for Nothing {
 }
 
 impl KeyControl for Nothing {
-    /// Makes a key that opens nothing.
+    /// Returns a dummy key that grants no access.
     fn create(&self, request: KeyRequest) -> BoxFuture<'_, Result<NewKey, UserError>> {
         let row = KeyRow {
             id: "none".to_owned(),
@@ -587,8 +587,8 @@ impl KeyControl for Nothing {
     }
 }
 
-/// Lets callers in to a job that says who they are: its submitter is the caller, and its tenant that of the caller. Its
-/// watchers wait for ever.
+/// A service provider that gives each caller one job, whose submitter and tenant are the caller's. The job's update stream
+/// never ends.
 pub(crate) struct Gate;
 
 impl ServiceProvider for Gate {
@@ -601,7 +601,7 @@ impl ServiceProvider for Gate {
     }
 }
 
-/// Knows callers whose key is the word of their role.
+/// A mock authenticator in which a caller's key is the name of its role.
 pub(crate) struct Roles;
 
 impl Identities for Roles {
@@ -628,7 +628,7 @@ impl Identities for Roles {
     }
 }
 
-/// Answers that were given, in memory.
+/// An in-memory store of idempotent responses.
 #[derive(Default)]
 pub(crate) struct Kept(pub(crate) Mutex<BTreeMap<RequestKey, IdempotentResponse>>);
 
@@ -654,7 +654,7 @@ impl IdempotencyStore for Kept {
     }
 }
 
-/// An answer that has come to its end.
+/// A response whose body has been read in full.
 #[derive(Debug)]
 pub(crate) struct Answered {
     pub(crate) status: StatusCode,
@@ -663,7 +663,7 @@ pub(crate) struct Answered {
 }
 
 impl Answered {
-    /// Reads an answer to its end.
+    /// Reads a response to its end.
     pub(crate) async fn of(response: Response) -> Self {
         let (parts, body) = response.into_parts();
         let body = body.collect().await.expect("the body can be read");
@@ -681,14 +681,14 @@ impl Answered {
     }
 }
 
-/// A request with this key and this body.
+/// Builds a request with this API key and body.
 pub(crate) fn request((method, path): (&str, &str), key: &str, body: impl Into<Body>) -> Request {
     let builder = Request::builder().method(method).uri(path);
     let builder = builder.header(AUTHORIZATION, format!("Bearer {key}"));
     builder.body(body.into()).expect("the request is good")
 }
 
-/// The answer of some routes, without a socket.
+/// Sends a request to a router in process, and returns the response.
 pub(crate) async fn ask(routes: &Router, request: Request) -> Answered {
     let answering = TowerToHyperService::new(routes.clone()).call(request);
     let Ok::<_, Infallible>(response) = answering.await;

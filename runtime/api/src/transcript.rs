@@ -1,6 +1,6 @@
 //! Transcripts: the prompts, responses and tool calls of a task.
 //!
-//! A step's record stores only what its request adds to the previous one. Here each request is assembled as it was sent.
+//! A step's record stores only what its request adds to the previous request. This module reassembles each full request.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 /// Maximum number of steps on a page.
 const PAGE_STEPS: usize = 50;
 
-/// Number of earlier requests that a step is compared with. A task may have several conversations at once.
+/// Number of earlier requests searched for messages that a step repeats, because a task may interleave conversations.
 const CONVERSATIONS_MAX: usize = 64;
 
 /// Number of frames that are in memory at once.
@@ -85,7 +85,7 @@ pub struct StepReader<'a> {
     jobs: &'a dyn JobReads,
     job_id: JobId,
     requests: HashMap<Digest, ModelRequest>,
-    /// The most recently returned requests.
+    /// The latest model requests that the transcript has shown, so that their messages are not repeated.
     shown: VecDeque<ModelRequest>,
 }
 
@@ -184,8 +184,8 @@ impl StepParts {
         }
     }
 
-    /// Adds the parts of a request that have not been shown yet. `covered` is the number of its messages
-    /// already shown, or `None` if nothing was, not even the system prompt.
+    /// Adds the parts of a request that have not been shown yet. `covered` is the number of its messages that were already
+    /// shown. `None` means that the system prompt has not been shown either.
     fn add_request(&mut self, request: &ModelRequest, covered: Option<usize>) {
         if covered.is_none() {
             self.add("system", &request.system);
@@ -267,7 +267,7 @@ pub(crate) async fn read(
 }
 
 impl Transcript {
-    /// If `event` marks the start of a step's try, sets that step's duration.
+    /// If `event` starts a try at one of the steps, sets that step's duration, measured from `at`.
     fn set_step_durations(&mut self, event: &JobEvent, at: Timestamp) {
         for TranscriptStep {
             step, duration_ms, ..

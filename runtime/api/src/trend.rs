@@ -26,7 +26,8 @@ const PERIOD_TASKS_MIN: usize = 10;
 pub struct Trend {
     /// The scored tasks of the newest jobs, in up to 12 consecutive periods with about the same number of tasks, oldest first.
     pub periods: Vec<TrendPeriod>,
-    /// Gain and added tokens of jobs and external agents in the last 30 days, oldest first.
+    /// The score gain from lessons and the prompt tokens that they added, for each period of the last 30 days, oldest first.
+    /// Covers jobs and external agents.
     #[serde(default)]
     pub benefit: Vec<PeriodBenefit>,
 }

@@ -79,7 +79,7 @@ pub(crate) struct JobsQuery {
     /// Only jobs that were submitted before this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) until: Option<u64>,
-    /// Only jobs that have (true) or lack (false) a failure of the job, a task or a tool call. As with
+    /// If true, only jobs in which the job itself, a task or a tool call failed. If false, only the others. As with
     /// `search`, one request scans up to 10 000 jobs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) trouble: Option<bool>,
@@ -154,7 +154,7 @@ pub(crate) struct CallPath {
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Approving")]
 pub(crate) struct ApproveBody {
-    /// Arguments that replace all of the call's. Earlier approvals then no longer count. Omit it to approve the call as shown.
+    /// Replaces all of the call's arguments, which invalidates earlier approvals. Omit it to approve the call as shown.
     #[serde(default, deserialize_with = "object", skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Map<String, Value>")]
     pub(crate) arguments: Option<Map<String, Value>>,

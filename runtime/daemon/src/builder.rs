@@ -252,8 +252,8 @@ fn open_stores(
     })
 }
 
-/// Returns the holds that a daemon stored in the data directory, and the time at which the directory was last
-/// restored from a backup.
+/// Returns the holds that a daemon stored in the data directory, and the time at which the directory was last restored from
+/// a backup. Returns neither if `is_daemon` is set.
 async fn stored_holds(config: &Config, is_daemon: bool) -> Result<(Vec<Hold>, Option<Timestamp>), UserError> {
     // A daemon loads its holds itself.
     if !is_daemon && let Some(control) = ControlDb::open_read_only(&config.data.dir)? {

@@ -241,7 +241,7 @@ pub(crate) fn built_in_path(name: &str) -> Option<PathBuf> {
 /// A bundle obtained from a daemon, and the name by which this command's job refers to it.
 static DAEMON_BUNDLE: OnceLock<(PathBuf, Arc<Roles>)> = OnceLock::new();
 
-/// Registers a daemon's bundle under `name`, so that a command can validate a job and write its result.
+/// Registers a bundle that was fetched from a daemon, so that a CLI command can validate a job and write the job's result.
 pub fn register_daemon_bundle(name: PathBuf, bundle: Bundle) -> Result<(), UserError> {
     let roles =
         Roles::new(Arc::new(bundle)).map_err(|error| UserError::new(&codes::BUNDLE_INVALID, error))?;
@@ -333,8 +333,8 @@ pub(crate) fn open_with_tools(
     Ok((reading.bundle, reading.files))
 }
 
-/// Like [`open`], but for a caller that refers to the bundle by name. Only the owner is shown the details of problems
-/// in the operator's files.
+/// Like [`open`], but for a caller that refers to the bundle by name. Only the data directory's owner is told why the bundle
+/// cannot be loaded, because its files belong to the operator.
 pub(crate) fn open_for(caller: &Caller, name: &str, path: &Path) -> Result<Arc<Roles>, UserError> {
     open(path).map_err(|problem| {
         if caller.is_owner {
@@ -396,7 +396,7 @@ pub fn read_servers(path: &Path) -> Result<(ParsedBundle, McpLockFile), UserErro
     Ok((reading, serde_json::from_str(&lock).unwrap_or_default()))
 }
 
-/// Returns the warnings about the agent files that define any of `roles` in the bundle at `path`.
+/// Returns the warnings for those of `roles` that are defined by a coding assistant's agent file in the bundle at `path`.
 pub fn agent_warnings(path: &Path, roles: &[&Arc<ReadyRole>]) -> Vec<BundleDiagnostic> {
     let agents: Vec<_> = roles.iter().filter(|role| role.spec.verbatim).collect();
     if agents.is_empty() {
@@ -435,7 +435,7 @@ fn read_folder(path: &Path, files: &Files) -> ParsedBundle {
     check_directory_bundle(path, files, folder::read(files, &runtime_catalog()))
 }
 
-/// Checks the plans of a directory's bundle, and names it after the directory if it has no manifest.
+/// Checks the plans of a bundle that was read from a directory. A bundle without a manifest is named after the directory.
 fn check_directory_bundle(path: &Path, files: &Files, reading: ParsedBundle) -> ParsedBundle {
     let mut reading = check_plans(reading);
     if !files.contains_key(MANIFEST) {

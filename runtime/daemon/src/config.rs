@@ -294,8 +294,8 @@ pub fn environment() -> BTreeMap<String, OsString> {
     named.collect()
 }
 
-/// Reads a secret from the environment variable `NAME`, or else from the file named by `NAME_FILE`, which is how
-/// containers and service managers pass secrets.
+/// Reads a secret from the environment variable `NAME`. Falls back to the file that `NAME_FILE` names, because containers
+/// and service managers pass secrets as files.
 #[expect(
     clippy::disallowed_methods,
     reason = "this module is the one that reads the environment"

@@ -1,5 +1,5 @@
-//! Builds the gate from the configuration, and updates it on a reload. A daemon's agents pass the gate before
-//! they start and before each call.
+//! Builds the gate from the configuration, and updates it on a reload. The gate enforces holds and limits: a daemon's agents
+//! pass it before they start and before each call.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,8 +43,8 @@ pub(crate) struct GateComponents {
 }
 
 impl GateComponents {
-    /// Connects the policy to the holds, which can put tenants in draft mode and make the writes of restored jobs need
-    /// approval.
+    /// Lets the policy query the holds for two facts: whether a tenant is in draft mode, and when the data was last restored
+    /// from a backup. The writes of restored jobs need approval.
     pub(crate) fn connect_policy(&self, policy: &anthill_rules::LivePolicy) {
         let holds = Arc::clone(&self.holds);
         policy.set_draft_switch(Box::new(move |tenant| holds.is_draft(tenant)));
@@ -114,7 +114,8 @@ impl GateComponents {
         })
     }
 
-    /// Loads the budgets' spending before any job resumes: from the journals, or in a cluster from its account rows.
+    /// Loads each budget's past spending before any job resumes. A single daemon reads the journals, and a cluster node
+    /// reads the shared account rows.
     pub(crate) async fn open_budgets(
         &self,
         cluster: &Cluster,

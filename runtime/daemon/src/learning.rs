@@ -17,8 +17,8 @@ use serde::Deserialize;
 /// measurements.
 const EVIDENCE: &str = include_str!("../shipped/evidence.json");
 
-/// The weight of each measurement, in runs. Evidence from a user's own documents outweighs it within a job or
-/// two.
+/// The number of agent runs that each shipped measurement counts as. Evidence from a user's own documents outweighs it
+/// within a job or two.
 const MEASURED_RUNS: u16 = SHIPPED_RUNS_MAX;
 
 /// The score of one strategy on one kind of document.

@@ -93,7 +93,7 @@ impl Builder {
         self
     }
 
-    /// Adds an agent. It also runs any role of the same name that a bundle assigns to a worker.
+    /// Adds an agent. If a bundle assigns a role with this name to an SDK worker, the agent runs that role too.
     pub fn agent<Input: DeserializeOwned + Send + 'static>(
         mut self,
         name: &str,

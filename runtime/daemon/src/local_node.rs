@@ -46,8 +46,8 @@ impl LocalNode {
         of_jobs.or_else(|| self.knowledge.failure().map(UserError::from))
     }
 
-    /// Returns the size of the larger of the two databases, which have the same size limit. An unreadable database
-    /// counts as 0.
+    /// Returns the size of the job database or the knowledge database, whichever is larger. The same size limit applies to
+    /// each. An unreadable database counts as 0.
     pub async fn database_bytes(&self) -> u64 {
         let of_jobs = match &self.local_store {
             Some(local) => local.database_bytes().await.unwrap_or_default(),

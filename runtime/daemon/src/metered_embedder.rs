@@ -22,7 +22,7 @@ use tracing::warn;
 
 use crate::gate_config::GateComponents;
 
-/// The tenant that pays for embedding stored lessons, because their batches mix tenants.
+/// The tenant that is charged for embedding stored lessons, because one batch may contain the lessons of several tenants.
 const SHARED_TENANT: &str = "anthill-knowledge";
 
 /// Maximum time to wait for budget that other calls have reserved.

@@ -44,11 +44,11 @@ pub const SETTINGS_DIFFERING: &str = "anthill_daemon_differing_settings";
 pub const BUILD_INFO: &str = "anthill_daemon_build_info";
 /// Live nodes of the cluster.
 pub const CLUSTER_NODES: &str = "anthill_daemon_cluster_nodes";
-/// Time for which the node still considers its lease valid.
+/// Time remaining until the node stops considering its lease valid.
 pub const LEASE_REMAINING_SECONDS: &str = "anthill_daemon_lease_remaining_seconds";
-/// Leases of other nodes that this one has expired.
+/// The number of times that this node has declared another node's lease expired.
 pub const LEASES_EXPIRED: &str = "anthill_daemon_expired_leases_total";
-/// Leases of this node that another one has expired.
+/// The number of times that another node has declared this node's lease expired.
 pub const LEASES_LOST: &str = "anthill_daemon_lost_leases_total";
 /// CPU time used by the process.
 pub const CPU_SECONDS: &str = "process_cpu_seconds_total";

@@ -37,8 +37,8 @@ pub fn require_limit(needed: u64) -> Result<(), UserError> {
     check_limit(getrlimit(Resource::Nofile).current, needed)
 }
 
-/// Caps the `wanted` connections of each of the two listeners at a quarter of the open file limit. This leaves half for
-/// the store, models and programs.
+/// Caps the connection limit of one listener at a quarter of the open file limit. There are two listeners, so half of the
+/// files remain for the store, models and programs.
 pub fn cap_connections(wanted: usize) -> usize {
     cap_at_quarter(wanted, getrlimit(Resource::Nofile).current)
 }

@@ -30,8 +30,8 @@ pub(crate) use shared::SharedPolicy;
 /// The name of the empty marker file that [`write_markers`] maintains in the data directory.
 const MARKER: &str = "has-policy";
 
-/// A `[policy]` section with the text of its rules file. A cluster stores it as JSON. Unknown fields are rejected,
-/// because they may be restrictions.
+/// A `[policy]` section with the text of its rules file. A cluster stores it as JSON. Unknown fields are rejected, because
+/// ignoring one could drop a restriction.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct PolicySource {
@@ -134,8 +134,8 @@ pub fn unknown_tool_warnings(file: &PolicyFile, roles: &Roles) -> Vec<folder::Bu
     warnings.collect()
 }
 
-/// Writes marker files that record whether the daemon restricts calls or tenants. While the daemon is
-/// stopped, the markers prevent another process from resuming its jobs without those restrictions.
+/// Writes marker files that record whether the daemon restricts calls or tenants. While the daemon is stopped, the markers
+/// prevent another process from resuming the daemon's jobs without those restrictions.
 pub(crate) fn write_markers(config: &Config) -> Result<(), UserError> {
     for (name, _, is_set) in restrictions(config) {
         let marker = config.data.dir.join(name);

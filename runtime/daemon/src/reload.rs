@@ -133,7 +133,7 @@ pub(crate) struct ReloadTargets {
     pub(crate) local_node: LocalNode,
     /// Concurrency limits and budgets.
     pub(crate) gate_components: Arc<GateComponents>,
-    /// The job service, which resumes jobs that a budget may have paused.
+    /// The job service. A reload updates its job limit and resumes held jobs, because a budget may have been raised.
     pub(crate) jobs: JobService,
     /// The authentication of callers.
     pub(crate) identities: KeyAndTokenAuthenticator,
@@ -197,8 +197,8 @@ impl Reloader {
         self.file.as_deref()
     }
 
-    /// Locks the active configuration before the daemon opens its stores, and applies the pending size limit. Reloads
-    /// wait until the guard is dropped.
+    /// Locks the active configuration before the daemon opens its stores, and copies the most recently loaded
+    /// `journal_bytes_max` into it. Reloads wait until the guard is dropped.
     pub(crate) async fn lock_active(&self) -> MutexGuard<'_, ActiveConfig> {
         let mut ruled = self.active.lock().await;
         ruled.config.data.journal_bytes_max = ruled.journal_bytes_max;

@@ -28,7 +28,7 @@ pub(crate) const LEGACY_NAMES: [&str; 4] = ["brief.md", "brief.json", REPORT, "r
 /// The names of a brief's files.
 pub const BRIEF_NAMES: [&str; 2] = ["brief.md", "brief.json"];
 
-/// Maximum number of files per result: two for the result or its items, a workspace's patch, and the report.
+/// Maximum number of files that one job writes: two for the result or its items, a workspace patch, and `result.json`.
 pub const FILES_MAX: usize = 4;
 
 /// The name and content of a result file.

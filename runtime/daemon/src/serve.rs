@@ -338,8 +338,8 @@ async fn listen(
     })
 }
 
-/// Returns the address with any free port, as a fallback if another daemon on this machine uses the default port. A
-/// configured port never falls back, because clients rely on it.
+/// Returns `default` with port 0 (any free port), as a fallback if another daemon on this machine uses the default port.
+/// There is no fallback for a configured port, because clients rely on it.
 const fn with_any_port(default: SocketAddr) -> SocketAddr {
     SocketAddr::new(default.ip(), 0)
 }

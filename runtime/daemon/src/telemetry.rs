@@ -46,8 +46,7 @@ const BYTES_BUCKETS: [f64; 8] = [
 /// Histogram bucket bounds for all other counts.
 const COUNT_BUCKETS: [f64; 10] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 256.0, 1024.0, 4096.0];
 
-/// A daemon's default log filter. Warnings are on, because it is too late to enable them when an alert points to the
-/// log.
+/// A daemon's default log filter. It includes warnings, because enabling them after an alert has fired would be too late.
 pub const DAEMON_LOG: &str = "warn";
 
 /// A handle for replacing the log filter at run time. Clones control the same log.

@@ -15,8 +15,8 @@ pub(super) fn reply_id(to: u64) -> String {
     format!("reply-{to}")
 }
 
-/// Returns a response that streams the reply to the message whose `seq` is `to`, built from the updates after
-/// that message.
+/// Returns a response that streams the reply to one message. `to` is that message's `seq`, and `updates` are the
+/// conversation's updates after it.
 pub(super) fn reply_response(
     updates: ConversationUpdates,
     to: u64,

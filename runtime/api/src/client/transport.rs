@@ -200,7 +200,7 @@ impl DaemonTransport {
         Ok(rows)
     }
 
-    /// Fetches all rows of a list that is paged with [`ListQuery`], because its rows can be added and removed.
+    /// Fetches all pages of a list that is paged with [`ListQuery`].
     pub(super) async fn fetch_all<T: DeserializeOwned>(&self, path: &str) -> Result<Vec<T>, UserError> {
         let page = |next: Option<&str>, limit| {
             let after = next.map(str::to_owned);
@@ -227,7 +227,7 @@ impl DaemonTransport {
             .await
     }
 
-    /// Like [`Self::send`], but for a request that has already completed.
+    /// Like [`Self::send`], but takes the result of a request that has already been sent.
     pub(super) async fn check_response(
         &self,
         answer: reqwest::Result<Response>,

@@ -54,7 +54,7 @@ pub(super) fn last_component(path: &str) -> &str {
     path.rsplit('/').find(|name| !name.is_empty()).unwrap_or(".")
 }
 
-/// Returns the length and the replacement of a private path at the start of a text.
+/// If `text` starts with this private path, returns the length of the match and the name that replaces it.
 fn match_private_path(private: &PrivatePath, text: &str) -> Option<(usize, String)> {
     let literal = private.path.trim_end_matches("/*");
     let mut rest = text.strip_prefix(literal)?;
@@ -82,7 +82,7 @@ fn can_start_path(before: &str) -> bool {
             .any(|escape| before.ends_with(escape))
 }
 
-/// Returns the length of the file name at the start of a text, without a full stop after it.
+/// Returns the length of the file name at the start of a text, excluding any trailing full stops.
 fn name_length(text: &str) -> usize {
     let end = text.find(|letter| !is_name_char(letter)).unwrap_or(text.len());
     text[..end].trim_end_matches('.').len()

@@ -107,7 +107,7 @@ pub(crate) fn read(archive: &[u8]) -> Result<Bundle, UserError> {
     Ok(reading.bundle)
 }
 
-/// Returns the archive's wrapping directory, if any, and the files that would be read from the unpacked directory.
+/// Reads an archive into memory. Returns the name of its single top-level directory, if any, and the bundle's files.
 fn unpack(archive: &[u8]) -> Result<(Option<String>, Files), StoreError> {
     let invalid = |detail: String| StoreError::Invalid { detail };
     let limits = ArchiveLimits {
@@ -149,7 +149,7 @@ fn unpack(archive: &[u8]) -> Result<(Option<String>, Files), StoreError> {
     Ok((wrapper, files))
 }
 
-/// Returns the single directory that contains everything, as after `tar czf bundle.tgz DIRECTORY`.
+/// Returns the top-level directory that contains all entries of an archive, as after `tar czf bundle.tgz DIRECTORY`.
 fn wrapping_directory(found: &BTreeMap<String, ArchiveEntry>) -> Option<String> {
     let is_relevant = |path: &&String| {
         !path.split('/').next().is_some_and(is_ignored)

@@ -144,7 +144,7 @@ fn files_without_skills(path: &Path, omitted: &mut Vec<BundleDiagnostic>) -> Res
     Ok(files)
 }
 
-/// Whether a directory has a `SKILL.md` with exactly that name, also on a file system that ignores case.
+/// Whether a directory contains `SKILL.md`. The comparison is case-sensitive, even if the file system is not.
 fn has_skill_file(directory: &Path) -> bool {
     fs::read_dir(directory)
         .into_iter()
@@ -248,7 +248,7 @@ impl<'a> BundleListing<'a> {
         }
     }
 
-    /// Lists only as much of the directory as its layout requires.
+    /// Detects the bundle's layout, and lists only the paths that this layout needs.
     fn list(&mut self) -> Result<Layout, UserError> {
         // The manifest contains nothing private, so it may be a link to anywhere.
         let manifest = self.root.join(MANIFEST);
@@ -338,7 +338,7 @@ impl<'a> BundleListing<'a> {
         Ok(())
     }
 
-    /// Lists the entries of the innermost open directory.
+    /// Lists the entries of the last directory in `open`, which is the stack of directories being visited.
     fn add_children(
         &mut self,
         prefix: &str,

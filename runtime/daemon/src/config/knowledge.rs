@@ -1,4 +1,4 @@
-//! `[knowledge]`: how many signals a run is shown, how new ones are tested, and how fast evidence decays.
+//! `[knowledge]`: how many signals an agent is shown, how new signals are tested, and how fast evidence decays.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -15,17 +15,17 @@ use serde::{Deserialize, Serialize};
 /// Minimum half-life of evidence.
 const HALF_LIFE_MS_MIN: u64 = 60_000;
 
-/// Minimum retention period of receipts. Nothing is learned from a run whose receipt has expired, and jobs may wait
-/// overnight for a person.
+/// Minimum retention period of receipts. It is a day because a job may wait overnight for a person, and nothing is learned
+/// from an agent run whose receipt has expired.
 const RECEIPT_RETENTION_MS_MIN: u64 = 24 * 60 * 60 * 1000;
 
 /// Settings for learning and using knowledge.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct KnowledgeConfig {
-    /// Maximum total tokens of the signals shown to one run. Since 0.1.
+    /// Maximum total tokens of the signals shown to one agent run. Since 0.1.
     pub tokens_max: u32,
-    /// Maximum number of signals shown to one run. Since 0.1.
+    /// Maximum number of signals shown to one agent run. Since 0.1.
     pub slots_max: u32,
     /// Time after which evidence has half its weight. Since 0.1.
     pub half_life: Millis,
@@ -50,7 +50,7 @@ pub struct KnowledgeConfig {
     /// Embedding model, used to find signals with similar meaning but different wording. Signals and task texts are
     /// sent to its provider, if it has one. None by default. Since 0.1.
     pub embeddings: Option<EmbeddingsConfig>,
-    /// Jobs that write lessons from reported outcomes, and that merge near duplicates. None by default. Since 0.1.
+    /// Enables jobs that write lessons from reported outcomes and merge near-duplicate lessons. Off by default. Since 0.1.
     pub reflection: Option<ReflectionConfig>,
 }
 

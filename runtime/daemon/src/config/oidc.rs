@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 /// token.
 const GOOGLE_ISSUER: &str = "https://accounts.google.com";
 
-/// The authorization request parameters that the console depends on, which cannot be configured.
+/// The parameters of the authorization request that the console sets itself. `authorization_params` may not contain them.
 const MANAGED_PARAMETERS: [&str; 9] = [
     "client_id",
     "code_challenge",
@@ -49,8 +49,8 @@ pub struct OidcConfig {
     /// addresses of that domain. If empty, the claim's value is the tenant's name. Since 0.1.
     #[serde(default)]
     pub tenants: BTreeMap<String, TenantId>,
-    /// Claim that contains the user's display name. By default, a subject that is not readable is shown with the first of
-    /// `email`, `preferred_username`, `upn`, `username` and `cognito:username`. Since 0.1.
+    /// Claim that contains the user's display name. If unset, and the token's subject is not human-readable, the first
+    /// present claim of `email`, `preferred_username`, `upn`, `username` and `cognito:username` is used. Since 0.1.
     #[serde(default)]
     pub name_claim: Option<String>,
     /// Claim that contains a role or group, or a list of them: a claim name or a path. Since 0.1.
@@ -58,7 +58,7 @@ pub struct OidcConfig {
     /// Role granted to each of these roles or groups. If several match, the highest applies. A key such as `@example.com`
     /// matches the verified addresses of that domain. Since 0.1.
     pub roles: BTreeMap<String, CallerRole>,
-    /// Roles or groups that grant the permission `approver` to callers whom `roles` makes a viewer or more. Since 0.1.
+    /// Roles or groups that grant the `approver` permission. `roles` must also make the caller at least a viewer. Since 0.1.
     #[serde(default)]
     pub approvers: BTreeSet<String>,
     /// Value of `tenant_claim` that gives an admin access to all tenants. None by default. Since 0.1.

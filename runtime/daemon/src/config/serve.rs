@@ -68,8 +68,8 @@ pub struct ServeConfig {
     /// Bundle directories that jobs may use, keyed by the name that callers use. Paths are relative to the
     /// configuration file. An entry is open to all tenants unless it names some. Since 0.1.
     pub bundles: BTreeMap<String, ServedDirectory>,
-    /// Maximum number of concurrent agents; further agents are queued, except for the first agents of some tenants that
-    /// have none running. Since 0.1.
+    /// Maximum number of concurrent agents; further agents are queued. A few spare slots above this limit are reserved for
+    /// tenants that have no running agent. Since 0.1.
     pub agents_max: usize,
     /// Concurrency limits for the agents of a bundle or role, or the calls to a tool or provider: `"tool:fetch" = 4`.
     /// Since 0.1.
@@ -205,7 +205,8 @@ impl ServeConfig {
         })
     }
 
-    /// Rejects a tenant list that is empty, or that an enclosing folder would bypass.
+    /// Rejects a folder or bundle whose `tenants` list is empty, or that other tenants could read through an enclosing
+    /// folder.
     fn check_access(&self) -> Result<(), UserError> {
         for (key, entry) in self.entries() {
             let why = if entry.tenants.as_ref().is_some_and(BTreeSet::is_empty) {

@@ -33,8 +33,8 @@ pub struct TenantConfig {
     pub agents_max: Option<usize>,
     /// Maximum total size in bytes of the tenant's stored uploads and pushed bundles. Since 0.1.
     pub uploads_bytes_max: Option<u64>,
-    /// Maximum disk usage of the tenant's jobs in bytes. At the limit, new jobs are rejected; from three quarters of
-    /// it, the oldest ended jobs are removed. Defaults to half of `data.journal_bytes_max`, if that is set. Since 0.1.
+    /// Maximum disk usage of the tenant's jobs in bytes. New jobs are rejected at the limit, and the oldest ended jobs are
+    /// removed once usage reaches 75% of it. Defaults to half of `data.journal_bytes_max`, if that is set. Since 0.1.
     pub jobs_bytes_max: Option<u64>,
     /// Retention period of the tenant's ended jobs, overriding `serve.keep`. Since 0.1.
     pub keep: Option<Millis>,

@@ -13,7 +13,7 @@ use jiff::tz::TimeZone;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A schedule, if it has `cron`, or else an incoming webhook at `/hooks/NAME`.
+/// A trigger that starts jobs. It is a schedule if `cron` is set, and an incoming webhook at `/hooks/NAME` otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TriggerConfig {
@@ -25,8 +25,8 @@ pub struct TriggerConfig {
     /// The time zone of `cron`, such as `Europe/Berlin`. Defaults to UTC. Since 0.1.
     #[serde(default)]
     pub timezone: Option<String>,
-    /// The handling of a scheduled time while the previous job is still open: `skip`, the default, or `queue`. Since
-    /// 0.1.
+    /// What to do if a scheduled time arrives while the previous job is still open: `skip` (the default) or `queue`.
+    /// Since 0.1.
     #[serde(default)]
     pub overlap: Option<Overlap>,
     /// Secrets of an incoming webhook, each as `env:NAME` or `file:/PATH`. A signature by any of them is accepted. Since 0.1.
@@ -45,14 +45,17 @@ pub struct TriggerConfig {
     /// Maximum size of a webhook's body, up to 25 MiB. Defaults to 1 MiB. Since 0.1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub body_bytes_max: Option<usize>,
-    /// The key of a conversation that gets a message instead: the job's `goal`, and a webhook's body. A JSON pointer in braces is filled
-    /// from the body, as in `issue-{/issue/number}`. The job is the agent of a conversation that does not exist yet. Since 0.1.
+    /// If set, the trigger sends a message to the conversation with this key instead of starting a job. The message contains
+    /// the job's `goal` and the webhook's body, if any. A JSON pointer in braces is replaced with its value in the body, as
+    /// in `issue-{/issue/number}`. If the conversation does not exist yet, it is created with the job as its agent.
+    /// Since 0.1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conversation: Option<String>,
     /// Limits for all turns of a conversation that the trigger creates, such as `{ usd = 5 }`. Since 0.1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub budget: Option<BudgetLimits>,
-    /// The idle time after which a conversation that the trigger creates is deleted, such as `30d`. By default it is kept. Since 0.1.
+    /// How long a conversation that the trigger creates may be idle before it is deleted, such as `30d`. By default it is
+    /// never deleted. Since 0.1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep: Option<Millis>,
     /// What to do with a webhook's message if the conversation is in the middle of a turn: `queue` (the default), `steer`,
@@ -61,7 +64,7 @@ pub struct TriggerConfig {
     pub if_busy: Option<IfBusy>,
 }
 
-/// The handling of a scheduled time while the previous job is open.
+/// What to do if a scheduled time arrives while the previous job is still open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Overlap {

@@ -25,7 +25,7 @@ pub struct WebhookConfig {
     /// The tenant whose events are sent. Defaults to all tenants. Since 0.1.
     #[serde(default)]
     pub tenant: Option<TenantId>,
-    /// The form of a message: `standard`, the default, or `slack`, which needs no `secrets`. Since 0.1.
+    /// The message format: `standard` (the default) or `slack`. The `slack` format needs no `secrets`. Since 0.1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub form: Option<MessageForm>,
 }

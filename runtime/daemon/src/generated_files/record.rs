@@ -33,8 +33,8 @@ const BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum number of jobs, and of job configurations, recorded per folder. The newest are retained.
 const JOBS_MAX: usize = 512;
 
-/// Maximum number of content digests recorded per folder. This covers the last four results, because an interrupted
-/// write may have left an older one in place.
+/// Maximum number of content digests recorded per folder. It is enough for the last four job results, because an interrupted
+/// write may have left the files of an older result in place.
 const CONTENTS_MAX: usize = 4 * results::FILES_MAX;
 
 /// Maximum number of file names recorded per folder. The newest are retained.
@@ -70,8 +70,8 @@ impl OutputFolderRecord {
         }
     }
 
-    /// Records the digests of a brief that an older version wrote without recording them. Does nothing if the
-    /// brief has been edited.
+    /// Adds the digests of the folder's brief files, which older versions of anthill wrote without recording a digest. Does
+    /// nothing if the brief has been edited.
     fn adopt_legacy_brief(&mut self) {
         if results::unchanged_brief(&self.path).is_none() {
             return;
@@ -107,8 +107,8 @@ impl OutputFolderRecord {
     }
 }
 
-/// Returns the digest of a non-empty regular file, or `None` if there is no data to lose: the path is missing, an empty
-/// file, or not a regular file, such as a device or pipe.
+/// Returns the digest of a non-empty regular file. Returns `None` if overwriting the path would lose no data, because the
+/// file is missing, empty or not a regular file (such as a device or pipe).
 pub fn content_digest(path: &Path) -> io::Result<Option<Digest>> {
     match fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

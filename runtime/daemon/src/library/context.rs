@@ -199,8 +199,8 @@ impl Context {
         Ok(reply.text)
     }
 
-    /// Returns a call's arguments and its key. The key is the call's ordinal among identical calls, so its
-    /// identity does not depend on the order of other calls.
+    /// Returns `arguments` unchanged, and a key for the call. The key counts the calls so far with the same name and
+    /// arguments, so it does not depend on the order of other calls.
     fn assign_call_key(&self, name: &str, arguments: Map<String, Value>) -> (Map<String, Value>, String) {
         let text = canonical_json(&arguments.clone().into());
         let mut counts = self.0.call_counts.lock().unwrap_or_else(PoisonError::into_inner);
@@ -262,7 +262,7 @@ fn to_json_object(name: &str, arguments: impl Serialize) -> Result<Map<String, V
     }
 }
 
-/// Decodes the result of a call. If a result that must be JSON does not parse, it was truncated.
+/// Decodes the result of a call. If `is_json` is set, invalid JSON is an error, because it means the result was truncated.
 fn decode_result<T: DeserializeOwned>(name: &str, message: RuntimeMessage, is_json: bool) -> Result<T> {
     let RuntimeMessage::Result { ok: true, text, .. } = message else {
         return Err(response_error(message));

@@ -8,8 +8,8 @@ use futures::FutureExt as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The name of the single field that wraps the output of an agent's job. An unwrapped string would be stored as trimmed
-/// text.
+/// The name of the JSON field in which an agent's output is wrapped. The wrapper is needed because a bare string would be
+/// stored as trimmed text.
 pub(super) const OUTPUT: &str = "agent_output";
 
 /// Any error of an agent, a tool or a step.

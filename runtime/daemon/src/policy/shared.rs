@@ -40,13 +40,13 @@ impl PolicyHead {
     }
 }
 
-/// A node's view of the cluster's policy.
+/// A node's local copy of the cluster's policy, which it keeps up to date.
 pub(crate) struct SharedPolicy {
     control: Arc<dyn ControlStore>,
     live: Arc<LivePolicy>,
     node: String,
     state: Mutex<SharedPolicyState>,
-    /// Locked from reading the head until its policy has been applied.
+    /// Held for a whole sync: from before the head row is read until the policy that it points to is applied.
     syncing: tokio::sync::Mutex<()>,
 }
 
@@ -59,7 +59,7 @@ struct SharedPolicyState {
 }
 
 impl SharedPolicy {
-    /// Loads the cluster's policy into `live`, first publishing `own` if the cluster has none.
+    /// Loads the cluster's policy into `live`. If the cluster has none and `own` is not the default, publishes `own` first.
     pub(crate) async fn open(
         control: Arc<dyn ControlStore>,
         live: Arc<LivePolicy>,

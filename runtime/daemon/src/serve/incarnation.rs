@@ -5,9 +5,9 @@
 //! process would; reopening only the stores under a running node would not be enough. Client connections belong to the
 //! daemon context, which outlives incarnations.
 //!
-//! This is the `rest_for_one` strategy, but it is not left to a supervisor. A supervisor would stop the
-//! failed store immediately and count each restart, whereas the store must serve reads until someone frees
-//! disk space, however long that takes.
+//! This is the `rest_for_one` strategy, implemented without a supervisor. A supervisor would stop the failed store
+//! immediately and count each restart, whereas the store must serve reads until someone frees disk space, however long that
+//! takes.
 //!
 //! ```text
 //! daemon
@@ -98,7 +98,7 @@ pub(super) struct DaemonContext {
     pub(super) identities: KeyAndTokenAuthenticator,
     /// The control store, which contains API keys and other small records.
     pub(super) control: Arc<dyn AuditedControl>,
-    /// The database handle whose operations fail during an outage, if the daemon is a node of a cluster.
+    /// The cluster's database, or `None` on a single daemon. Operations on this handle fail during an outage.
     pub(super) database: Option<Database>,
     /// The URL of the daemon's TCP port, once it is bound.
     pub(super) local_url: Arc<OnceLock<String>>,
@@ -380,8 +380,8 @@ impl Incarnation {
         self.local_node.database_bytes().await
     }
 
-    /// Waits up to `patience` for in-flight calls, then pauses the remaining jobs. Returns the outcome of each run.
-    /// Reads are served until the incarnation is closed.
+    /// Waits up to `patience` for in-flight calls, then pauses the remaining jobs. Returns the outcome of each job that was
+    /// running. Reads are served until the incarnation is closed.
     pub(super) async fn drain(&self, patience: Duration) -> Vec<(JobId, JobEnd)> {
         self.gateway.stop_leasing();
         let giving_up = async {
@@ -397,8 +397,8 @@ impl Incarnation {
         }
     }
 
-    /// Aborts pending database operations if the lease has lapsed, because jobs then cannot record their
-    /// pause. Returns whether it aborted them.
+    /// Aborts pending database operations if the node could not renew its lease, because its jobs then cannot record that
+    /// they have paused. Returns whether the operations were aborted.
     fn abort_if_disconnected(&self) -> bool {
         // A node that knows that its lease was expired is not disconnected: it can reach the database, which
         // fences its writes.

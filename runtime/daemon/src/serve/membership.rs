@@ -1,8 +1,8 @@
 //! Joins an incarnation to its cluster. A single daemon is a cluster of one.
 //!
-//! A node that restarts after a crash does not remove its predecessor, but waits for that lease to expire. The
-//! directory lock does not rule out a node running on a copy of the directory, and a node that is removed while it
-//! considers its lease valid could make calls after a `kill`.
+//! A node that restarts after a crash does not remove its previous membership, but waits for the old lease to expire. This
+//! is because the old node may still be running, on a copy of the data directory that the directory lock does not cover. If
+//! it were removed while it still trusts its lease, it could make calls after an operator's `kill`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +19,8 @@ use crate::config::Config;
 use crate::notices;
 use crate::services::cluster::{Cluster, ClusterArguments};
 
-/// Joins the cluster under a new node ID. `database` contains two handles: the first fails during an outage,
-/// and the second, the incarnation's own, retries until the outage ends.
+/// Joins the cluster under a new node ID. `database` contains two handles. Operations on the first fail during an outage.
+/// The second belongs to this incarnation, and retries until the outage ends.
 pub(super) async fn join(
     config: &Config,
     database: Option<(&Database, &Database)>,
@@ -58,8 +58,8 @@ pub(super) async fn join(
     Ok(cluster)
 }
 
-/// Waits until the cluster's active format is one that this node can write. Older nodes that have died are expired in
-/// the meantime.
+/// Waits until the cluster's active data format is one that this node can write. Nodes of an older version block this until
+/// they stop or, if they have died, until their leases expire.
 async fn wait_for_writable_format(cluster: &Cluster, database: &Database) -> Result<(), UserError> {
     let mut reported = Vec::new();
     loop {

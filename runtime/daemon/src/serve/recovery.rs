@@ -158,8 +158,8 @@ fn report_failure(context: &DaemonContext, failure: &UserError) {
     context.vitals.set_not_ready(because(failure.code.title));
 }
 
-/// Delays shutdown for up to `patience` until a deleted journal is back in place, because the last copy of its content
-/// is lost when the process exits.
+/// If the journal file was deleted, delays shutdown for up to `patience` so that it can be put back. The process has the
+/// only remaining copy, which is lost when it exits.
 pub(super) async fn wait_for_journal(context: &DaemonContext, patience: Duration) {
     let is_back = || context.has_journal();
     if is_back() {

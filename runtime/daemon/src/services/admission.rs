@@ -1,10 +1,10 @@
 //! Admission control for submitted jobs, and document uploads.
 //!
-//! The process's owner can read whatever the process can, so the owner's absolute paths are used unchanged. Other
-//! callers refer to a folder or bundle by its name in the configuration, or to an upload of their tenant. Every
-//! component of such a path is validated before it is joined to a local path, and the result must stay inside its root
-//! after symlinks are resolved. Errors repeat the requested name and never reveal a local path. An entry that is
-//! restricted to other tenants is treated as missing.
+//! The owner of the data directory can read whatever the process can, so the owner's absolute paths are used unchanged.
+//! Other callers refer to a folder or bundle by its name in the configuration, or to an upload of their tenant. Every
+//! component of such a path is validated before it is joined to a local path, and the result must stay inside its root after
+//! symlinks are resolved. Errors repeat the requested name and never reveal a local path. An entry that is restricted to
+//! other tenants is treated as missing.
 //!
 //! A single daemon journals the resolved paths. A cluster journals the names, because the paths differ between nodes.
 //!
@@ -53,8 +53,8 @@ pub mod needs;
 /// The provider whose models are script files with canned responses.
 const SCRIPTED: &str = "scripted";
 
-/// Maximum number of inputs in a job from a caller other than the owner. The time to open them grows faster than their
-/// number.
+/// Maximum number of inputs per job, unless the caller owns the data directory. The limit exists because the time to open
+/// the inputs grows faster than linearly.
 const INPUTS_MAX: usize = 100;
 
 /// Maximum number of characters of an invalid name that an error repeats.
@@ -249,7 +249,7 @@ impl JobAdmission for DaemonAdmission {
     }
 }
 
-/// Whether there is at least one entry and the tenant may use none of them.
+/// Whether `entries` is non-empty and `tenant` may use none of them.
 fn are_for_other_tenants<'a>(entries: impl Iterator<Item = &'a ServedDirectory>, tenant: &TenantId) -> bool {
     entries.map(|entry| entry.is_for(tenant)).max() == Some(false)
 }
@@ -260,8 +260,8 @@ fn is_trusted_path(caller: &Caller, path: &Path) -> bool {
 }
 
 impl DaemonAdmission {
-    /// Returns the needs of a job that has not passed admission. Its caller is unchecked, so only bundles
-    /// available to its tenant are read.
+    /// Returns the resources that a job needs, before the job has passed admission. Reads only bundles that are available to
+    /// the job's tenant, because the caller's permissions have not been checked yet.
     fn needs_before_admission(&self, spec: &JobSpec) -> Resources {
         let mut needs = needs::for_inputs(spec);
         let roles = match &spec.bundle {
@@ -286,8 +286,8 @@ impl DaemonAdmission {
         needs
     }
 
-    /// Returns the path or name under which an input is journaled. The first of `tenants` is the job's
-    /// tenant; an upload may also belong to the second.
+    /// Returns the path or name under which an input is journaled. `tenants[0]` is the job's tenant. An upload is looked up
+    /// in that tenant first, and then in `tenants[1]`.
     fn resolve_input(&self, path: &Path, tenants: [&TenantId; 2]) -> Result<PathBuf, UserError> {
         let serve = self.serve.now();
         let refused = || {
@@ -393,8 +393,8 @@ impl DaemonAdmission {
             .map(|bundle| bundle.path.clone())
     }
 
-    /// Rejects models that the tenant may not use. Also rejects scripts that are not configured, unless the caller is
-    /// the owner, because a script is a local file.
+    /// Rejects models that the tenant may not use. Also rejects a scripted model that is not in the configuration, because
+    /// its script is a local file. The data directory's owner may use any script.
     fn check_models(
         &self,
         caller: &Caller,
@@ -459,8 +459,8 @@ fn check_inputs(spec: &JobSpec) -> Result<(), UserError> {
     Err(UserError::new(&codes::REQUEST_INVALID, message))
 }
 
-/// Limits a workspace to the documents of a configured directory: hides hidden files and rejects `apply`. The owner's
-/// absolute paths are exempt.
+/// Restricts a job's workspace: excludes hidden files, and rejects the `apply` option. Does nothing if the caller owns the
+/// data directory and all inputs are absolute paths.
 fn restrict_workspace(caller: &Caller, spec: &mut JobSpec) -> Result<(), UserError> {
     let is_own = spec
         .inputs
@@ -502,8 +502,8 @@ fn check_commands(spec: &JobSpec) -> Result<(), UserError> {
     Err(UserError::new(&codes::CALLER_REFUSED, message))
 }
 
-/// Rejects public sharing by a caller that is limited to one tenant, because the authors of its documents could then
-/// influence every tenant's agents. Sharing with a group is allowed, since its members opt in.
+/// Rejects sharing knowledge publicly if the caller is limited to one tenant, because the authors of that tenant's documents
+/// could then influence every tenant's agents. Sharing with a group is allowed, since its members opt in.
 fn check_share(caller: &Caller, spec: &JobSpec) -> Result<(), UserError> {
     if caller.tenant.is_none() || spec.knowledge.share != Visibility::Public {
         return Ok(());
@@ -725,7 +725,7 @@ fn extractable_file_len(sources: &FolderSources, file: &SkippedFile) -> Result<O
         .then_some(bytes.len() as u64))
 }
 
-/// A reader that yields as many bytes of a file as it had when it was listed.
+/// A reader of a source file. It yields exactly the number of bytes that the file had when it was listed.
 struct SourceFileReader<'a> {
     sources: &'a FolderSources,
     path: &'a str,

@@ -21,7 +21,7 @@ impl AuditedRequest {
         Ok(Self(Some((control, entry))))
     }
 
-    /// Returns an empty value, for a change that is logged elsewhere or not at all.
+    /// Returns an `AuditedRequest` that records nothing, for a change that is logged elsewhere or not at all.
     pub(super) fn none() -> Ready<Result<Self, UserError>> {
         ready(Ok(Self::default()))
     }

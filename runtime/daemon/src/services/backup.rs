@@ -23,7 +23,6 @@ use serde::Serialize;
 
 use super::keys::Keys;
 
-/// The number of rows read per page.
 const PAGE_ROWS: usize = 1000;
 
 /// Everything that a restore rolls back. A part is `None` if it could not be compared.
@@ -85,7 +84,7 @@ pub struct KnowledgeChanges {
 pub struct FleetChanges {
     /// Nodes that were revoked since the backup.
     pub revocations_lost: Vec<String>,
-    /// Whether the replaced data belongs to a node or a fleet that the backup does not have.
+    /// Whether the restore loses a node identity or fleet membership that only the current data has.
     pub identity_lost: bool,
 }
 
@@ -138,7 +137,8 @@ struct ComparedDirectories<'a> {
 }
 
 impl ComparedDirectories<'_> {
-    /// Returns the changes to one directory entry, or adds the reason why they are unknown to `problems`.
+    /// Returns the `changes` to one file or folder of the data directory. If they are unknown, adds the reason to
+    /// `problems`.
     fn changes_or_problem<T>(
         &self,
         entry: &str,

@@ -4,9 +4,9 @@
 //! in the file store, and names are in control rows. Every request reads the rows, so a change on one node of a cluster
 //! applies to all nodes immediately.
 //!
-//! A sweep lists the blobs, then reads the rows, and removes a blob only if it has not been used since the listing. A
-//! push stores its blob both before and after it writes the row. A sweep on another node therefore never removes the
-//! blob of an acknowledged push.
+//! Garbage collection lists the blobs, then reads the rows, and removes a blob only if it has not been used since the
+//! listing. A push stores its blob both before and after it writes the row. Garbage collection on another node therefore
+//! never removes the blob of an acknowledged push.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -46,7 +46,7 @@ const PAGE_ROWS: usize = 100;
 /// Maximum number of attempts to update a record that other nodes are also updating.
 const ATTEMPTS_MAX: usize = 32;
 
-/// The time for which a sweep in a cluster spares an unreferenced blob, which another node may be pushing.
+/// In a cluster, an unreferenced blob is kept for this long after its last use, because another node may be pushing it.
 const PUSH_GRACE_MS: u64 = 60_000;
 
 /// The stored record of a bundle name. New fields must be appended and have a default.
@@ -54,7 +54,7 @@ const PUSH_GRACE_MS: u64 = 60_000;
 struct BundleRecord {
     /// The stored versions, oldest first.
     versions: Vec<BundleVersion>,
-    /// The addresses that the name has pointed to. The last one is in use.
+    /// The content addresses of the versions that have been active, oldest first. The last one is active now.
     used: Vec<Digest>,
 }
 
@@ -166,7 +166,7 @@ impl PushedBundles {
         Ok(Self(Arc::new(shared)))
     }
 
-    /// Returns the local path of the version that a tenant's name points to, or of `NAME@NUMBER`.
+    /// Returns the local path of a tenant's pushed bundle. `NAME` selects the active version, and `NAME@NUMBER` a given one.
     pub async fn find(&self, tenant: &TenantId, name: &str) -> Result<Option<PathBuf>, UserError> {
         self.0.local_path(tenant, name).await
     }
@@ -212,8 +212,7 @@ impl PushedBundles {
         self.0.sweep(None, &BundleRecord::default()).await
     }
 
-    /// Returns the bundle API for `caller`. It does not remove a bundle for which `is_in_use` reports open
-    /// jobs.
+    /// Returns the bundle API for `caller`. The API refuses to remove a bundle if `is_in_use` reports that open jobs use it.
     pub fn control(&self, caller: &Caller, is_in_use: BundleInUseCheck) -> Arc<dyn BundleControl> {
         Arc::new(TenantBundles {
             shared: Arc::clone(&self.0),
@@ -303,9 +302,8 @@ impl PushedBundlesInner {
         })
     }
 
-    /// Removes the unreferenced blobs of one tenant or of all tenants. The blobs of `removed`, a record that
-    /// was just deleted, get no grace period. Nothing is removed for a tenant with a damaged record, which
-    /// may refer to any blob.
+    /// Removes the unreferenced blobs of one tenant or of all tenants. `removed` is a record that was just deleted; its
+    /// blobs get no grace period. A tenant with a damaged record is skipped, because that record may refer to any blob.
     async fn sweep(&self, tenant: Option<&TenantId>, removed: &BundleRecord) -> Result<(), UserError> {
         let filter = FileFilter {
             kind: FileKind::Bundle,
@@ -384,7 +382,7 @@ impl TenantBundles {
         Ok(())
     }
 
-    /// Updates the record of a name durably, with an audit entry. Returns the row of the version that `change` returns.
+    /// Applies `change` to a bundle's record durably, with an audit entry. Returns the version that `change` selects.
     async fn update_record(
         &self,
         command: &str,

@@ -15,8 +15,8 @@ pub(super) static CALL_SPEC: LazyLock<JobSpec> = LazyLock::new(|| {
     serde_json::from_value(spec).expect("it is a valid job")
 });
 
-/// Whether a job is a plain call. Checking the bundle is not enough: anyone may name it, and a job with any other
-/// custom setting can run agents.
+/// Whether a job is a plain call to the model endpoint. The whole spec is compared, because any job may name the same
+/// bundle, and a job that differs in another setting could run agents.
 pub(super) fn is_call(spec: &JobSpec) -> bool {
     if spec.bundle != CALL_SPEC.bundle {
         return false;
@@ -34,7 +34,7 @@ pub(super) fn is_call(spec: &JobSpec) -> bool {
     *spec == plain
 }
 
-/// The prefix of the labels that hold the additional names of an end user, if a request gives several.
+/// The prefix of the job labels that store an end user's other names, if a request names the user in several ways.
 pub(super) const USER_ALIAS: &str = "user-alias";
 
 /// Returns the name under which a call's end user is stored. A name that is invalid for a job, for example because it

@@ -125,8 +125,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Invalidates the lease, drops the handlers and removes the node. Its jobs are released without being suspected of
-    /// a crash.
+    /// Leaves the cluster: invalidates the lease, drops the handlers and removes the node's row. The node's jobs are
+    /// released, and no crash is counted against them.
     pub async fn leave(&self) {
         self.end();
         let mut tasks = std::mem::take(&mut *lock(&self.0.tasks));

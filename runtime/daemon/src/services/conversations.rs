@@ -1,8 +1,8 @@
 //! Runs the conversations that have pending work. An idle conversation exists only as rows in the control store.
 //!
-//! A conversation has no owner: any node may advance it, because an entry is appended only if its number is still free,
-//! and all other steps are idempotent. The node that accepts a message advances it immediately. A stored timer (a
-//! "wake") makes the leader take over if that node fails.
+//! No node owns a conversation. Any node may advance it, because an entry is appended only if its sequence number is still
+//! free, and all other steps are idempotent. The node that accepts a message advances the conversation immediately. A stored
+//! timer (a "wake") makes the cluster's leader take over if that node fails.
 //!
 //! Leases are not used, because the steps would still have to be idempotent after a takeover, and requests
 //! would have to be forwarded.
@@ -44,7 +44,7 @@ pub(crate) mod writes;
 
 const WAKES: ControlSpace = ControlSpace::ConversationWakes;
 const TICK: Duration = Duration::from_secs(1);
-/// The time for which the leader leaves new work to the node that accepted it.
+/// How long the cluster's leader waits before it takes over new work from the node that accepted it.
 const GRACE_MS: u64 = 3000;
 
 /// A conversation, and the name of the timer row that marks it as having work.
@@ -171,8 +171,8 @@ impl ConversationService {
         }
     }
 
-    /// Stores a wake and returns its row name. The name includes `seq`, so that a driver that has not yet
-    /// seen entry `seq` cannot remove the wake.
+    /// Stores a `Wake` timer and returns its row name. The name includes `seq`, so that a driver task that has not yet seen
+    /// log entry `seq` cannot remove the timer.
     async fn schedule_wake(
         &self,
         address: &ConversationAddress,
@@ -184,7 +184,8 @@ impl ConversationService {
         Ok(name)
     }
 
-    /// Schedules a wake within a minute, in case this node fails between appending an entry and storing its wake.
+    /// Schedules a `Wake` timer within a minute, in case this node fails after appending an entry but before storing its
+    /// timer.
     async fn schedule_fallback_wake(&self, address: &ConversationAddress) -> Result<(), StoreError> {
         let due = (self.logs.clock.now().0 + 30_000).next_multiple_of(30_000);
         self.schedule_wake(address, Timestamp(due), 0).await.map(drop)

@@ -9,7 +9,7 @@ use anthill_contracts::ports::store::{Store, StoreError};
 /// Maximum number of a job's ledger entries that are read.
 const CALLS_MAX: usize = 1000;
 
-/// Returns the tool and arguments of each write, sorted. Writes that were not made or are in doubt are marked.
+/// Returns the tool and arguments of each write, sorted. The arguments may be prefixed with `(not made)` or `(in doubt)`.
 pub(super) async fn describe_writes(
     store: &dyn Store,
     job_id: JobId,

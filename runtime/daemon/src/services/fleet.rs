@@ -1,10 +1,11 @@
 //! Connects a daemon to its fleet, and routes events between the links and the daemon's components.
 //!
-//! Separate commands can join a node to a fleet, or revoke other nodes, while its daemon is running. The fleet folder
-//! is therefore polled, on a thread that may block on the disk. Without a fleet, polling is all that this module does.
+//! Other `anthill` processes can join the node to a fleet, or revoke other nodes, while the daemon is running. The fleet
+//! folder is therefore polled, on a thread that may block on the disk. Without a fleet, polling is all that this module
+//! does.
 //!
-//! The links belong to one incarnation, because the next one may have lost state, for example after a full
-//! disk. New links announce every node to it again, whereas links that outlived incarnations would have to
+//! The links (connections to other nodes) are recreated with each `Incarnation`, because a new incarnation may have lost
+//! state, for example after a full disk. New links announce every peer again, whereas longer-lived links would have to
 //! remember what to announce.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -264,8 +265,8 @@ impl FleetService {
         Ok(())
     }
 
-    /// Starts the knowledge actor's replication over the current and future links. Returns once the actor has published
-    /// its node number.
+    /// Starts the knowledge actor's replication, which uses whichever links are open at the time. Returns once the actor has
+    /// published this node's fleet number.
     async fn start_replication(&self, credentials: &Credentials) {
         let knowledge = &self.0.parts.knowledge;
         // The data directory's owner uses the default tenant, so replicate it even before the first job.
@@ -378,7 +379,7 @@ impl FleetService {
         Ok(nodes)
     }
 
-    /// Lists the fleet's nodes from the folder, for when the links are still starting or cannot start.
+    /// Lists the fleet's nodes from the fleet folder. Used while the links are still starting, or if they cannot start.
     async fn stored_nodes(&self) -> Result<Vec<FleetNode>, UserError> {
         let problem = self.0.state().problem.clone();
         let why = problem.map_or_else(
@@ -526,8 +527,8 @@ fn delayed_interval(period: Duration) -> Interval {
     rounds
 }
 
-/// Returns the fleet listen address: the configured one, or else the one that a command stored in the folder, or else
-/// the default.
+/// Returns the fleet listen address. The configured address takes precedence, then the one that a CLI command stored in the
+/// fleet folder, then the default.
 pub fn listen_address(config: &FleetConfig, folder: &Path) -> Result<String, UserError> {
     let listen = match &config.listen {
         Some(listen) => Some(listen.clone()),
@@ -708,8 +709,8 @@ impl FleetControl for CallerFleet {
     }
 }
 
-/// Redacts a node for an unprivileged caller, leaving its name and state. Addresses and problems are only for
-/// operators, and the lag would reveal how much is written on a node.
+/// Removes a node's details for an unprivileged caller, leaving its name and state. Addresses and problems are only for
+/// operators, and the replication lag would reveal how much is written on that node.
 fn redact_details(node: &mut FleetNode) {
     node.address.clear();
     node.round_trip_us = None;
@@ -731,7 +732,7 @@ pub fn node_names(nodes: &[FleetNode]) -> BTreeMap<u64, String> {
     named.collect()
 }
 
-/// Lists the fleet's nodes from the credentials alone, with `why` as the reason that this node has no links.
+/// Lists the fleet's nodes from the credentials alone. This node's entry gets `why` as its problem.
 pub fn nodes_without_links(credentials: &Credentials, why: &str) -> Vec<FleetNode> {
     let mut nodes = credentials.nodes();
     for node in nodes.iter_mut().filter(|node| node.state == LinkState::Here) {

@@ -1,11 +1,11 @@
 //! Garbage collection of ended jobs and their receipts, unreferenced blobs, uploads, unpacked program files,
 //! idempotency keys and old audit entries.
 //!
-//! A job is removed when its retention period ends, unless an operator has set a keep marker on it (`job keep`) or one
-//! of its writes is in doubt. A tenant's oldest jobs are removed earlier if it uses too much disk space. There is no
-//! global size limit, because it would remove one tenant's results on account of another's usage.
+//! A job is removed when its retention period ends, unless an operator has set a keep marker on it (`job keep`) or one of
+//! its writes is in doubt. If a tenant uses too much disk space, its oldest jobs are removed earlier. There is no global
+//! size limit, because such a limit would remove one tenant's results on account of another's usage.
 //!
-//! Progress is recorded with the data being removed, so the next round completes an interrupted one. In a cluster, the
+//! Progress is recorded with the data being removed, so the next collection completes an interrupted one. In a cluster, the
 //! [leader] collects the shared data, and every node collects its own receipts and program folders.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,14 +57,14 @@ mod missed_erasures;
 mod rounds;
 mod selection;
 
-/// Minimum delay before each round. It also applies at startup, when the daemon has jobs to resume.
+/// Minimum delay before each garbage collection. It also applies at startup, when the daemon is busy resuming jobs.
 const ROUND_DELAY_MIN: Duration = Duration::from_mins(10);
 
-/// The additional delay between rounds. It is cut short if a tenant's disk quota causes a rejection.
+/// The additional delay between garbage collections. It ends early if a tenant's disk quota causes a rejection.
 const IDLE_DELAY: Duration = Duration::from_hours(6);
 
-/// Minimum retention of uploads and idempotency keys, regardless of the configuration, because their job may
-/// be about to be submitted.
+/// Minimum retention of uploads and idempotency keys, regardless of the configuration, because the job that uses them may
+/// not have been submitted yet.
 const RETENTION_MIN: Millis = Millis(60 * 60 * 1000);
 
 /// The number of jobs read per page. This balances memory, a few KB per row, against the full scan that each
@@ -102,20 +102,20 @@ pub(crate) struct CollectorArguments {
 /// The garbage collector, which also performs erasures.
 pub struct Collector {
     arguments: CollectorArguments,
-    /// Ensures that only one round runs at a time.
+    /// Ensures that only one collection runs at a time.
     round_lock: Mutex<()>,
     /// Locked while deciding whether to retain a job.
     keep_lock: Mutex<()>,
-    /// The collection rounds that callers have requested.
+    /// The garbage collections that callers have requested, keyed by `dry_run`.
     rounds: BackgroundRounds<bool, Collection>,
-    /// The erasure rounds, by caller and request.
+    /// The erasures that callers have requested, keyed by caller and request.
     erasures: BackgroundRounds<String, ErasureReport>,
     /// Unset outside a daemon.
     pub(crate) conversations: OnceLock<Arc<ConversationService>>,
 }
 
-/// The kind of operator that set a keep marker. A keep marker retains a job regardless of its age. A tenant's
-/// operator cannot release one that an operator of all tenants set.
+/// The kind of operator that set a keep marker, which retains a job regardless of its age. A tenant's operator cannot
+/// release a marker that was set by an operator of all tenants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum KeepScope {
     /// An operator of all tenants.
@@ -264,8 +264,8 @@ impl Collector {
         collected
     }
 
-    /// Runs a round, then resumes the jobs that had paused for lack of disk space. Even a failed round may have freed
-    /// some.
+    /// Runs a collection, then resumes the jobs that had paused for lack of disk space. They are resumed even if the
+    /// collection failed, because it may have freed some space.
     async fn collect_and_resume(&self, dry_run: bool) -> Result<Collection, UserError> {
         let collected = self.collect(dry_run).await;
         if !dry_run {
@@ -350,8 +350,8 @@ impl Collector {
         Ok(collection)
     }
 
-    /// Scrubs removed data from this node's database files. Failures, for example on a full disk, are left to the next
-    /// round.
+    /// Scrubs removed data from this node's database files. A failure, for example on a full disk, is only logged, and the
+    /// next collection tries again.
     async fn scrub_databases(&self, has_removed: bool) {
         let CollectorArguments { store, control, .. } = &self.arguments;
         let mut results = vec![
@@ -575,8 +575,8 @@ impl Collector {
             .collect())
     }
 
-    /// Drops from `unused` the inputs of open jobs, which read them again when they resume, and of jobs with a keep
-    /// marker. A job that resumes during this scan may be missed, but it marks its uploads as used beforehand.
+    /// Removes from `unused` the uploads that open or kept jobs use. Open jobs read their inputs again when they resume. The
+    /// scan may miss a job that resumes meanwhile, which is safe because that job first marks its uploads as used.
     async fn exclude_used_inputs(&self, unused: &mut Vec<StoredFile>) -> Result<(), StoreError> {
         if unused.is_empty() {
             return Ok(());

@@ -1,10 +1,10 @@
 //! Liveness and readiness of the process, based on probes that perform real work.
 //!
-//! The daemon writes this state and the health thread reads it, so a health check does not depend on the runtime that
-//! it reports on. A process without probes is judged only by the state that it reports itself.
+//! The daemon writes the health state and a separate thread reads it, so a health check does not depend on the tokio runtime
+//! that it reports on. A process without probes is judged only by the state that it reports itself.
 //!
-//! The scheduler counts as healthy as long as queued agents are only waiting for running ones. Its probe does not queue
-//! for a slot, because that would be slow on any busy daemon.
+//! The scheduler counts as healthy unless agents are queued while none is running. Its probe does not queue for a slot,
+//! because that would be slow on any busy daemon.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,12 +1,11 @@
 //! The hold service, through which operators pause, kill or degrade work.
 //!
-//! Agents check the holds in memory, and the store preserves them across restarts. A hold is applied in
-//! memory before it is written, so that no work in its scope starts after the response. It is lifted in the
-//! opposite order.
+//! Agents check the holds in memory, and the store preserves them across restarts. A hold is applied in memory before it is
+//! written, so that no work in its scope starts after the response. Lifting a hold updates the store first.
 //!
-//! A caller that is limited to one tenant affects only that tenant's work, even with the scope `all`, and is never
-//! shown a name that another tenant may have chosen. A developer, who may cancel a job, may also pause one and lift
-//! their own holds.
+//! A caller that is limited to one tenant affects only that tenant's work, even with the scope `all`, and is never shown a
+//! name that another tenant may have chosen. Developers may cancel a job, so they may also pause one and lift their own
+//! holds.
 //!
 //! Every change starts from the stored rows and is retried if another node changed them first. In a cluster, a hold is
 //! acknowledged once every node has applied it or lost its lease.
@@ -69,7 +68,6 @@ pub struct HoldService {
     shared: Arc<HoldServiceInner>,
 }
 
-/// The state shared by all callers.
 struct HoldServiceInner {
     control: Arc<dyn ControlStore>,
     holds: Arc<HoldRegistry>,
@@ -82,8 +80,8 @@ struct HoldServiceInner {
 }
 
 impl HoldService {
-    /// Maximum number of holds per tenant, counted separately for job scopes and other scopes. The same limit applies
-    /// to holds across all tenants, and to degradation levels.
+    /// Maximum number of holds per tenant. Holds on single jobs are counted separately from other holds. The same limit
+    /// applies to the holds that cover all tenants, and to degradation levels.
     pub const HOLDS_MAX: usize = 100;
 
     /// Applies the stored holds and degradation levels. No job may resume before this returns.
@@ -143,7 +141,7 @@ impl HoldServiceInner {
         }
     }
 
-    /// Places a hold, or returns `None` if its row has changed since it was applied.
+    /// Places a hold. Returns `None` if the hold's stored row has changed since this node last applied it.
     async fn try_place_hold(
         &self,
         request: &HoldRequest,
@@ -215,8 +213,8 @@ impl HoldServiceInner {
         Ok(Some(hold))
     }
 
-    /// Builds the audit log entry for a command on a scope. An entry about one tenant is visible to that tenant, even
-    /// if an operator of all tenants acted.
+    /// Builds the audit log entry for a command on a scope. If the scope is a tenant, that tenant can see the entry, even if
+    /// the command came from an operator of all tenants.
     fn audit_entry(&self, command: &str, scope: &WorkScope, caller: &Caller) -> AuditEntry {
         let by = (caller, self.clock.now());
         let mut entry = AuditEntry::new(by, command, &scope.to_string(), AuditEntry::DONE);
@@ -272,7 +270,7 @@ impl HoldServiceInner {
     }
 }
 
-/// Returns the row name of a hold or degradation level on `scope`, set by the operators of `tenant` or of all tenants.
+/// Returns the row name of a hold or degradation level. `tenant` is the tenant that set it; `None` means all tenants.
 fn row_name(tenant: Option<&TenantId>, scope: &WorkScope) -> String {
     let tenant = tenant.map_or("", TenantId::as_str);
     format!("{tenant}/{scope}")
@@ -294,7 +292,7 @@ fn require_operator(caller: &Caller) -> Result<(), UserError> {
     Err(UserError::new(&codes::CALLER_REFUSED, message))
 }
 
-/// Whether `caller` may see a hold or degradation level on `scope`, set by the operators of `tenant` or of all tenants.
+/// Whether `caller` may see a hold or degradation level. `tenant` is the tenant that set it; `None` means all tenants.
 fn is_shown_to(caller: &Caller, tenant: Option<&TenantId>, scope: &WorkScope) -> bool {
     let Some(own) = &caller.tenant else { return true };
     match (tenant, scope) {

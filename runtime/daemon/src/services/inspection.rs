@@ -198,8 +198,8 @@ fn input_changed_error(path: &str) -> UserError {
     UserError::new(&codes::INPUT_CHANGED, message)
 }
 
-/// Splits `bytes`, which start at offset `from`, into the preceding text, the quotation and the following text. Returns
-/// `None` if the quotation is not at its recorded position.
+/// Splits an excerpt of a document into the text before a quotation, the quotation and the text after it. `from` is the
+/// excerpt's offset in the document. Returns `None` if the quotation is not at its recorded position.
 fn split_around_quote(cited: &Citation, bytes: &[u8], from: u64) -> Option<[String; 3]> {
     let (before, rest) = bytes.split_at_checked(offset_to_usize(cited.start - from))?;
     let (quote, after) = rest.split_at_checked(offset_to_usize(cited.end.checked_sub(cited.start)?))?;

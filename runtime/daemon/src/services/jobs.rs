@@ -84,8 +84,8 @@ mod why;
 /// The end of the error message for a tenant that holds most of a node's slots.
 const SLOTS_RESERVED: &str = "the remaining slots are reserved for other tenants";
 
-/// The prefix of the pause detail for a job that a single daemon failed to run. The job waits for a person or
-/// the daemon's next start.
+/// The prefix of the pause message of a job that a daemon outside a cluster failed to run. The job stays paused until a
+/// person resumes it or the daemon restarts.
 pub(super) const CANNOT_RUN: &str = "the daemon cannot run the job";
 
 /// The pause detail of a job that waits for a node with the resources it needs.
@@ -101,7 +101,7 @@ pub struct JobServiceArguments {
     /// The daemons that share the jobs, which may be this one alone.
     pub cluster: Cluster,
     pub store: Arc<dyn Store>,
-    /// Stores idempotency keys, the outcomes of daemon starts, and the audit log. A daemon has one; without it,
+    /// The store of idempotency keys, crash loop records and the audit log. A daemon always has one. If it is `None`,
     /// idempotency keys are ignored.
     pub control: Option<Arc<dyn ControlStore>>,
     /// Decides which jobs each caller may submit.
@@ -141,18 +141,18 @@ struct JobServiceInner {
     is_serving: AtomicBool,
     /// The number of times that held jobs have been woken.
     hold_releases: AtomicU64,
-    /// The number of child jobs that this node has placed, here or on another node.
+    /// The number of child jobs that this node has assigned to a node, including itself.
     placements: AtomicUsize,
     blob_index: Arc<JobBlobIndex>,
     /// Only a daemon has rollouts.
     rollouts: OnceLock<Arc<Rollouts>>,
 }
 
-/// A permit for one run of a job, which holds the run's slot.
+/// A permit to run a job until it next ends or pauses. It occupies one of the node's job slots.
 struct JobPermit {
     shared: Arc<JobServiceInner>,
-    /// The number of hold releases when this permit was acquired. If it has changed by the end of the run, the job may
-    /// have missed its wake-up while it was pausing.
+    /// The service's `hold_releases` counter when this permit was acquired. If the counter has changed by the time the job
+    /// stops, the job may have missed a wake-up while it was pausing.
     hold_releases: u64,
     slot: JobSlot,
 }
@@ -257,8 +257,7 @@ impl JobService {
         self.shared.rollouts.get_or_init(|| rollouts);
     }
 
-    /// Changes the limit on concurrent jobs. Jobs above a lowered limit keep running, and their slots disappear when
-    /// they end.
+    /// Changes the limit on concurrent jobs. Lowering it stops no running job; the excess slots disappear as jobs end.
     pub fn set_jobs_max(&self, jobs_max: usize) {
         self.shared.slots.set_jobs_max(jobs_max);
         self.shared.claim_wakeup.notify_one();
@@ -266,10 +265,10 @@ impl JobService {
 
     /// Starts the claim loop, and returns the number of jobs that earlier daemons left open.
     ///
-    /// A single daemon finds these jobs in its journals and resumes them in about half of its slots, which
-    /// leaves capacity for new jobs. If earlier daemons crashed repeatedly, it resumes the suspected jobs in
-    /// groups, and quarantines the one that caused the crashes. A cluster node only searches for held jobs
-    /// and returns 0, because a node's jobs become due when it leaves.
+    /// A single daemon finds these jobs in its journals and resumes them in about half of its slots, which leaves capacity
+    /// for new jobs. If earlier daemons crashed repeatedly, it resumes the suspected jobs in groups, and quarantines the one
+    /// that caused the crashes. A cluster node only resumes held jobs and returns 0, because the jobs of a departed node are
+    /// already available for any node to claim.
     pub async fn open(&self) -> Result<usize, UserError> {
         let shared = &self.shared;
         let mut count = 0;
@@ -359,7 +358,7 @@ impl JobService {
         self.shared.queue_ages().await
     }
 
-    /// Returns the number of a tenant's jobs that are due and have no owner.
+    /// Returns the number of a tenant's jobs that are ready to run and that no node has claimed.
     pub(super) async fn queue_length(&self, tenant: &TenantId) -> Result<usize, StoreError> {
         Ok(self.shared.tenant_queue(tenant).await?.waiting)
     }
@@ -379,7 +378,7 @@ impl JobService {
         &*self.shared.admission
     }
 
-    /// Claims the right to make a plain model call whose job runs on this node.
+    /// Claims the right to make the model call of a model endpoint job that runs on this node.
     pub(super) fn claim_call(&self, job_id: JobId) -> Option<CallClaim> {
         self.shared.node.claim_call(job_id)
     }
@@ -449,8 +448,8 @@ impl JobService {
     }
 }
 
-/// Returns the data directory owner's read access to the stored jobs, which another process may be running. `is_held`
-/// returns whether such a process exists, and may block on the disk.
+/// Returns unrestricted read access to the stored jobs, which another process may be running. `is_held` returns whether
+/// another process has locked the data directory, and may block on the disk.
 pub fn stored_job_reads(
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
@@ -465,7 +464,7 @@ pub fn stored_job_reads(
 }
 
 impl JobServiceInner {
-    /// Returns the caller's view of the jobs.
+    /// Returns access to the jobs that `caller` may see.
     fn tenant_scope(self: &Arc<Self>, caller: &Caller) -> TenantScope {
         TenantScope::new(
             caller.clone(),
@@ -492,7 +491,7 @@ impl JobServiceInner {
             .map_err(|error| UserError::new(&codes::DEFECT, error))
     }
 
-    /// Takes a permit for a run of this job. A plain model call uses the separate call pool.
+    /// Takes a permit to run this job. A call to the model endpoint takes it from the separate `call_slots` pool.
     fn take_permit(
         self: &Arc<Self>,
         job_id: JobId,

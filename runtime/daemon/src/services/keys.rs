@@ -1,11 +1,10 @@
-//! Caller authentication by a daemon's API keys, or by local user for the socket.
+//! Authenticates callers by API key or, on the Unix socket, by their local user ID.
 //!
-//! Keys are cached in memory, so a request needs no disk access, and every change is durable before it takes
-//! effect. If the cache rejects a key, it is looked up in the store, because a command may have created it
-//! while the daemon was starting. That lookup is the same for every invalid key, so a rejection reveals
-//! nothing; a mistyped key fails its checksum earlier. A key's text is neither stored nor logged. In a
-//! cluster, such lookups are [shared and rate-limited](cluster_sync), and a revocation is acknowledged once
-//! every node has applied it or lost its lease.
+//! Keys are cached in memory, so a request needs no disk access, and every change is durable before it takes effect. A key
+//! that the cache rejects is looked up in the store, because a CLI command may have created it while the daemon was
+//! starting. That lookup is the same for every invalid key, so a rejection reveals nothing. A mistyped key fails its
+//! checksum before any lookup. A key's text is neither stored nor logged. In a cluster, the lookups are [shared and
+//! rate-limited](cluster_sync), and a revocation is acknowledged once every node has applied it or lost its lease.
 //!
 //! A key with a corrupt record is invalid. It does not prevent startup, so the other keys keep working.
 
@@ -52,8 +51,8 @@ const KEYS_MAX: usize = 10_000;
 /// Maximum number of keys of one tenant, so that its admin cannot exhaust the overall limit.
 const TENANT_KEYS_MAX: usize = 500;
 
-/// The environment variable that names a file with the first admin's key. This suits containers, which
-/// receive secrets as files and whose data directory nobody reads.
+/// The environment variable that names a file with the first admin's key. It is meant for containers, which receive secrets
+/// as files, and where nobody would read a generated key from the data directory.
 const ADMIN_KEY_FILE_VAR: &str = "ANTHILL_ADMIN_KEY_FILE";
 
 /// Maximum size of that file, in bytes.
@@ -79,7 +78,7 @@ struct ApiKeyRecord {
     /// Whether the key has the permission `approver`.
     #[serde(default)]
     approver: bool,
-    /// The evidence class of the outcomes that the key reports, if it belongs to a checker.
+    /// The evidence class of the outcomes reported with this key, if it was created with `--evidence`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     evidence: Option<EvidenceClass>,
 }
@@ -155,7 +154,7 @@ struct KeysInner {
     damaged: Mutex<BTreeMap<String, u64>>,
     /// The tenants of every key that this process has seen.
     tenants: watch::Sender<BTreeSet<TenantId>>,
-    /// Held from reading the store until memory is updated, so that the two stay consistent.
+    /// Held from before the store is read until the cache is updated, so that the two stay consistent.
     update_lock: tokio::sync::Mutex<()>,
     /// The background tasks that record when keys were used.
     usage_tasks: Mutex<JoinSet<()>>,
@@ -186,7 +185,6 @@ impl Keys {
         Ok(Self(Arc::new(shared)))
     }
 
-    /// Returns the cluster membership with which the keys are synchronized.
     pub(crate) fn peers(&self) -> CurrentMembership {
         self.0.peers.clone()
     }
@@ -458,8 +456,8 @@ impl KeysInner {
         }
     }
 
-    /// Imports the operator's key, and returns whether it was added. Each key is imported only once, so an expired or
-    /// revoked key does not return at the next start although its file still exists.
+    /// Imports the admin key from the operator's file, and returns whether it was added. Each key is imported only once, so
+    /// that a restart does not bring back an expired or revoked key whose file still exists.
     async fn import_admin_key(&self, parts: &KeyParts, request: &KeyRequest) -> Result<bool, UserError> {
         let space = ControlSpace::GivenKeys;
         let is_known = self.cache().contains_key(&parts.id) || self.damaged().contains_key(&parts.id);

@@ -1,9 +1,9 @@
 //! The knowledge service: per-caller reads of and changes to the knowledge base.
 //!
-//! A caller that is limited to one tenant is served from a copy of the base that contains only the facts that
-//! its tenant may read, so no other fact can leak into a row, a statistic or a count. Responses are not
-//! filtered individually, because one forgotten field would expose another team's text. A caller with access
-//! to all tenants reads everything, as the tenant for which it acts.
+//! A caller that is limited to one tenant is served from a copy of the knowledge base. The copy contains only the facts that
+//! this tenant may read, so no other fact can leak into a row, a statistic or a count. Responses are not filtered
+//! individually, because one forgotten field would expose another team's text. A caller with access to all tenants reads
+//! everything, from the perspective of the tenant that it acts for.
 //!
 //! The copy comes from the running knowledge actor and shares its signals and indexes. If there is no actor, or it has
 //! failed, the facts are read from the store. A report's cost grows with the number of facts, so only a few run at
@@ -63,11 +63,11 @@ pub struct KnowledgeServiceArguments {
     pub guards: GuardMode,
     /// The model providers, which supply prices.
     pub models: Arc<dyn Models>,
-    /// The roles of the built-in bundle, which a query assumes when it simulates a run.
+    /// The roles of the built-in bundle. A knowledge query uses them to simulate an agent run.
     pub builtin_roles: Arc<Roles>,
     /// The bundles that tenants have pushed or declared; `None` without a daemon.
     pub bundles: Option<super::bundles::PushedBundles>,
-    /// The other nodes, for reporting a revocation's impact there; `None` on a standalone node.
+    /// Queries the other nodes for a revocation's impact on them; `None` on a standalone node.
     pub fleet: Option<Arc<dyn FleetQuestions>>,
     /// The store of the audit log; `None` for a read-only service.
     pub control: Option<Arc<dyn ControlStore>>,
@@ -155,8 +155,8 @@ struct KnowledgeView {
 }
 
 impl KnowledgeServiceInner {
-    /// Runs `read` on a copy of the knowledge base, restricted to `tenant` if one is given. `scope` is set
-    /// only for a query.
+    /// Runs `read` on a copy of the knowledge base, restricted to `tenant` if one is given. `scope` is set only for a
+    /// `knowledge query` request.
     async fn with_view<T: Send + 'static>(
         self: &Arc<Self>,
         tenant: Option<TenantId>,

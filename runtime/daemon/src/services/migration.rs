@@ -1,8 +1,8 @@
 //! Migration of a stopped daemon's data into an empty database.
 //!
-//! The directory is marked before anything is copied, and the database accepts nodes only after everything is verified,
-//! so open jobs can never run in both. Both record the migration's id. Every import is idempotent, so an interrupted
-//! migration is resumed by running it again.
+//! The directory is marked before anything is copied, and the database accepts nodes only after everything is verified, so
+//! an open job can never run in both places. The directory and the database each record the migration's id. Every import is
+//! idempotent, so an interrupted migration is resumed by running it again.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -50,7 +50,7 @@ pub struct MigrationSummary {
     pub control_rows: u64,
     /// Entries of the audit log.
     pub audit_entries: u64,
-    /// The hash over the heads of the audit log's chains, which equals the directory's.
+    /// The hash of the heads of the audit log's hash chains. It is the same in the database and in the data directory.
     pub audit_head: Option<Digest>,
     /// Uploads and bundles.
     pub files: u64,

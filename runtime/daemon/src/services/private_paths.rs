@@ -1,7 +1,7 @@
 //! Path redaction: the local paths that the server hides from a caller, and the names that replace them.
 //!
-//! Entries for other tenants are not replaced. Otherwise a caller could discover them by guessing a path and seeing it
-//! replaced.
+//! The paths of folders and bundles that only other tenants may use are not replaced. Otherwise a caller could discover them
+//! by guessing a path and seeing it replaced.
 //!
 //! A cluster node shows jobs that other nodes have run. So each node stores its paths, and hides the paths of all
 //! nodes, including departed ones.
@@ -83,7 +83,7 @@ impl PrivatePaths {
         }
     }
 
-    /// Returns the paths to hide from a caller. Of two equal paths, the later one applies.
+    /// Returns the paths to hide from a caller. If a path occurs twice, its later entry supplies the replacement name.
     pub(crate) fn for_caller(&self, caller: &Caller, serve: &ServeConfig) -> Arc<[PrivatePath]> {
         if caller.is_owner {
             return Arc::default();

@@ -1,6 +1,6 @@
 //! The daemon's service provider: the single place where services are assembled for a caller.
 //!
-//! Each service supplies a view that is scoped to the caller, so a request cannot access anything else.
+//! Each service supplies a handle that is scoped to the caller, so a request cannot access anything else.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

@@ -1,11 +1,11 @@
 //! Stores the responses to requests with an idempotency key for one day.
 //!
-//! Each tenant has its own capacity, and a new response evicts only that tenant's oldest. For this, the
-//! daemon tracks the times of a tenant's responses in memory, from when it first stores one until the last
-//! has expired. If a tenant sends no more keys, garbage collection removes its last responses.
+//! Each tenant has its own capacity, so a new response evicts only that tenant's oldest ones. To find those, the daemon
+//! keeps the timestamps of a tenant's responses in memory until all have expired. If a tenant sends no more keys, garbage
+//! collection removes its last responses.
 //!
-//! In a cluster, a node claims a key's row before it runs the request. Each node counts only the responses that it
-//! knows of against the tenant's capacity, and removes a row only if it has not been replaced since.
+//! In a cluster, a node claims a key's row before it runs the request. A node enforces a tenant's capacity using only the
+//! responses that it knows of, and removes a row only if the row has not been replaced since.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -33,16 +33,16 @@ const CLAIM_TIMEOUT_MS: u64 = 10 * 60 * 1000;
 /// Maximum number of old responses evicted when a new one is stored, since the caller waits for this.
 const EVICTIONS_MAX: usize = 8;
 
-/// The number of rows read per page.
 const PAGE_ROWS: usize = 100;
 
 /// A stored response or claim. New fields must be appended and have a default.
 #[derive(Debug, Serialize, Deserialize)]
 struct StoredResponse {
     at: Timestamp,
-    /// The response. In a claim, the response to use if the request is interrupted.
+    /// The response. While the request is still running, this is the response that a retry gets if the request is
+    /// interrupted.
     given: Option<IdempotentResponse>,
-    /// In a claim, the node that is running the request.
+    /// The node that is running the request, until its response is stored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     holder: Option<NodeId>,
 }
@@ -78,7 +78,7 @@ impl IdempotentResponses {
         }
     }
 
-    /// Loads the times of the responses whose row names have the tenant prefix `beginning`.
+    /// Loads the timestamps of one tenant's responses. `beginning` is that tenant's row name prefix.
     async fn load_times(&self, beginning: &str) -> Result<ResponseTimes, UserError> {
         let mut found = Vec::new();
         let mut after = beginning.to_owned();

@@ -1,8 +1,8 @@
 //! Bundle rollouts: choosing the version of each new job, and handling its outcome.
 //!
-//! Each bundle has one control row, which any node changes by compare-and-swap, so no leader is needed. Nodes assign
-//! jobs using an in-memory copy that is synchronized with the store, as for holds. Each node withdraws its own share of
-//! the lessons from a rolled-back version.
+//! Each bundle has one control row, which any node changes by compare-and-swap, so no leader is needed. A node assigns
+//! versions to jobs from an in-memory copy of the rows, which it keeps synchronized with the store. After a rollback, each
+//! node withdraws the lessons that it learned from the rolled-back version.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -42,7 +42,7 @@ mod stages;
 
 /// Maximum number of attempts to change a row that other nodes are changing too.
 const ATTEMPTS_MAX: usize = 64;
-/// The delay before a failed withdrawal is retried.
+/// The delay before retrying to withdraw the lessons of a rolled-back version.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 type PendingOutcome = (JobId, Trial, RolloutTally, Option<u64>);
@@ -142,8 +142,8 @@ impl Rollouts {
         }
     }
 
-    /// Returns the rollout subject of a bundle name: the operator's bundle if the tenant may use it or
-    /// `sees_all` is set, and otherwise the tenant's own.
+    /// Resolves a bundle name to a `RolloutSubject`. It is the configured bundle of that name if the tenant may use it or
+    /// `sees_all` is set. Otherwise it is the tenant's pushed bundle.
     fn subject(&self, tenant: &TenantId, name: &str, sees_all: bool) -> RolloutSubject {
         let is_listed = self
             .deps
@@ -245,8 +245,8 @@ impl Rollouts {
                 .is_some_and(|entry| entry.is_for(tenant))
     }
 
-    /// Promotes a pushed candidate that has passed every stage. Ends the rollout if the bundle's versions
-    /// have changed since it started.
+    /// If the candidate is a pushed bundle version that has passed every stage, promotes it. Ends the rollout if the
+    /// bundle's versions have changed since the rollout started.
     async fn reconcile(&self, subject: &RolloutSubject) -> Result<Arc<RolloutRecord>, UserError> {
         let record = self.cached_record(subject);
         let Some((tenant, course)) = subject.tenant.as_ref().zip(record.active()) else {

@@ -26,8 +26,8 @@ pub(super) async fn with_prefix(
     with_prefix_paged(control, space, prefix, PAGE_ROWS).await
 }
 
-/// Like [`with_prefix`], but with a custom page size. The last page reads rows beyond the prefix, so small
-/// pages waste less.
+/// Like [`with_prefix`], but with a custom page size. Small pages waste less, because the last page also reads rows that do
+/// not have the prefix.
 pub(super) async fn with_prefix_paged(
     control: &dyn ControlStore,
     space: ControlSpace,

@@ -1,9 +1,9 @@
 //! Trace export: sends the spans of jobs, tasks and steps to a collector as their journals grow.
 //!
-//! Spans are built from the journal just before they are sent, so the journal is their queue. Memory holds at most one
-//! batch of spans, plus the new frames that the store buffers to avoid reading them again. An unavailable collector
-//! delays no job, and receives the missed spans when it recovers. The export cursor is a timestamp, so after a daemon
-//! is killed, its last few seconds are sent again with the same ids.
+//! Spans are built from the journal just before they are sent, so the journal is their queue. Memory holds at most one batch
+//! of spans, plus the new frames that the store buffers to avoid reading them again. An unavailable collector delays no job,
+//! and receives the missed spans when it recovers. The export cursor is a timestamp, so after a daemon is killed, the spans
+//! of its last few seconds are sent again with the same ids.
 //!
 //! The exporter of the OpenTelemetry SDK is not used, because it measures spans as they happen and drops them when its
 //! queue is full.
@@ -81,8 +81,8 @@ pub struct TraceExportHandle {
 }
 
 impl TraceExportHandle {
-    /// Starts exporting a store's journals. Must be called before any job runs on that store. Returns `None` if no
-    /// collector is configured. The cursor is stored in `control`, by default in the data directory.
+    /// Starts exporting a store's journals. Must be called before any job runs on that store. Returns `None` if no collector
+    /// is configured. The export cursor is stored in `control`, which defaults to the data directory's control store.
     pub fn start(
         config: &Config,
         store: Arc<dyn Engine>,
@@ -149,15 +149,15 @@ struct ExportShutdown;
 struct TracedJob {
     spans: JobSpans,
     next_seq: u64,
-    /// Spans that ended before this time were sent by an earlier process, or before the job was evicted.
+    /// Spans that ended before this time were already sent, by an earlier process or before this job's state was evicted.
     sent_until: Timestamp,
     /// The time of the job's last frame.
     last_frame_at: Timestamp,
 }
 
 impl TracedJob {
-    /// Whether to keep tracking the job, because it may continue soon, once everything before `sent_until` is
-    /// sent. An evicted job is read again if it resumes.
+    /// Whether to keep the job's state in memory: true if it is running, or has a frame at or after `sent_until`. An evicted
+    /// job's journal is read again if the job resumes.
     fn is_needed(&self, sent_until: Timestamp) -> bool {
         !self.spans.is_stopped() || self.last_frame_at >= sent_until
     }
@@ -247,7 +247,8 @@ impl TraceExporter {
         }
     }
 
-    /// Sends the new spans of these jobs, after which everything before `sent_until` has been sent.
+    /// Sends the new spans of the jobs in `grown`. On return, everything that was appended before `sent_until` has been
+    /// sent.
     async fn export(&mut self, grown: JobAppends, sent_until: Timestamp) -> Result<(), ExportShutdown> {
         for (job_id, frames) in grown {
             let followed = self.process_frames(job_id, frames).await?;
@@ -291,8 +292,8 @@ impl TraceExporter {
         Ok((job.next_seq > 1).then_some(job))
     }
 
-    /// Processes a journal's remaining frames from the store. Returns `false` if it is unreadable, or another node has
-    /// continued it.
+    /// Reads and processes a journal's remaining frames. Returns `false` if the journal is unreadable, or if another node
+    /// wrote its last frame.
     async fn process_stored_frames(
         &mut self,
         job_id: JobId,
@@ -406,7 +407,7 @@ impl TraceExporter {
         }
     }
 
-    /// Records why the last batch was rejected, if it was, and reports the first of consecutive rejections.
+    /// Records whether the last batch was rejected. Warns with `why` only if the batch before it was not rejected.
     fn report_rejection(&mut self, why: Option<String>) {
         let was_refused = mem::replace(&mut self.is_rejected, why.is_some());
         if let Some(why) = why.filter(|_| !was_refused) {

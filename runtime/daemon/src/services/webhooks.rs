@@ -55,8 +55,8 @@ impl WebhookService {
         }
     }
 
-    /// Removes the rows of endpoints that a reload has dropped, or that no daemon has served for the whole retry
-    /// period. Other rows stay, so that starting with a different configuration loses no messages.
+    /// Removes the rows of endpoints that a reload has dropped, or that no daemon has served for the whole retry period. The
+    /// rows of other unconfigured endpoints stay, so that starting with a different configuration loses no messages.
     async fn remove_stale_rows(
         &self,
         previous: &BTreeMap<String, WebhookConfig>,

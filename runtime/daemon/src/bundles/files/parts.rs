@@ -1,5 +1,5 @@
-//! Finds the tools, programs, contracts and plans ("parts") that belong to roles outside a full bundle, that
-//! is, with neither a manifest nor a `roles/` directory.
+//! Finds the tools, programs, contracts and plans ("parts") of standalone roles. Roles are standalone if they come with
+//! neither a manifest nor a `roles/` directory.
 //!
 //! Such roles can be in any project, where directories with these names may contain unrelated files. A file is
 //! therefore loaded only if a role refers to it, or if it looks like a part and is in a directory of roles.
@@ -68,7 +68,7 @@ fn needs_programs(files: &Files) -> bool {
     })
 }
 
-/// Adds the parts in a directory to the files of its roles.
+/// Adds to `files` the parts (tools, programs, contracts and plans) in `directory` that belong to the roles in `files`.
 pub(super) fn add(directory: &Path, roles: RoleSource, files: &mut Files) -> Result<(), UserError> {
     let mut listing = BundleListing::new(directory)?;
     for name in [TOOLS, "contracts", "plans"] {
@@ -99,7 +99,7 @@ pub(super) fn add(directory: &Path, roles: RoleSource, files: &mut Files) -> Res
     read_found(&mut listing, files)
 }
 
-/// Adds the parts of the bundle or project that contains a directory such as `roles` or `.claude/agents`.
+/// If `folder` is a directory of roles, such as `roles` or `.claude/agents`, adds the parts from the enclosing project.
 pub(super) fn add_from_parent(folder: &Path, files: &mut Files) -> Result<(), UserError> {
     let name = AGENT_FOLDERS
         .into_iter()
@@ -188,8 +188,8 @@ fn is_schema(text: &str) -> bool {
     }
 }
 
-/// Returns the lines of a file that may name a part. For a role, these are the `tools` and `anthill` keys of
-/// its front matter.
+/// Returns the lines of a file that may refer to a tool, program, contract or plan. In a role file, these are the `tools`
+/// and `anthill` keys of the front matter.
 fn reference_lines(path: &str, bytes: &[u8]) -> String {
     let text = text_file::decode(bytes.to_vec()).unwrap_or_default();
     let lines: Vec<&str> = match path.rsplit('.').next() {

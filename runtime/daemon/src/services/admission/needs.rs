@@ -49,7 +49,7 @@ pub struct NodeResources {
     blobs: Arc<dyn BlobStore>,
     roles_cache: Mutex<BTreeMap<Digest, Arc<Roles>>>,
     vault: Arc<dyn Vault>,
-    /// Resources outside the configuration that a job has needed and a probe has found.
+    /// Resources that are not in the configuration, but that a job needed and this node was then found to have.
     probed: Mutex<Resources>,
 }
 
@@ -183,7 +183,7 @@ fn models<'a>(spec: &'a JobSpec, roles: &'a Roles) -> impl Iterator<Item = &'a M
     workers.into_iter().chain(opinion).filter(move |_| asks)
 }
 
-/// Returns the programs of a bundle's roles and their checks.
+/// Returns the programs that a bundle's roles and their checks run.
 fn role_programs(bundle: &Bundle) -> Vec<&Program> {
     let mut programs = Vec::new();
     for role in bundle.roles.values() {

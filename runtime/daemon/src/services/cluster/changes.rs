@@ -18,7 +18,7 @@ use super::{Cluster, lock};
 /// The extra time, beyond the lease periods, that a change may take to reach all nodes.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// The subscribers that refresh this node's caches when the control version changes.
+/// The subscribers that refresh this node's caches when rows in the control store change.
 #[derive(Default)]
 pub(super) struct ChangeSubscribers {
     subscribers: Mutex<Vec<Arc<ChangeSubscriber>>>,

@@ -24,7 +24,7 @@ use super::{Cluster, lock};
 /// The time that a command waits for its handler, which a starting node may not have registered yet.
 const HANDLER_WAIT: Duration = Duration::from_secs(10);
 
-/// The time for which a handled command's ID is remembered, in case a delayed attempt stores it again.
+/// How long a handled command's ID is remembered, in case a delayed write stores the command again.
 const DEDUP_WINDOW: Duration = Duration::from_mins(1);
 
 /// The interval at which a waiting sender checks its own lease.
@@ -54,7 +54,7 @@ impl CommandExchange {
 }
 
 impl Cluster {
-    /// Registers the handler for `topic`, which runs until the node leaves.
+    /// Registers the handler for `topic`. It stays registered until the node leaves the cluster.
     pub fn serve<Q: DeserializeOwned, A: Serialize + 'static>(
         &self,
         topic: &'static str,
@@ -136,8 +136,8 @@ impl Cluster {
         }
     }
 
-    /// Runs one round of the exchange. `seen` maps each command whose handler was started to the time when it was last
-    /// pending.
+    /// Starts handlers for new commands and delivers replies, once. `seen` maps each command whose handler was started to
+    /// the time of the last poll that still listed it.
     async fn exchange(
         &self,
         seen: &mut BTreeMap<CommandId, Duration>,

@@ -1,4 +1,4 @@
-//! The cluster's active format. Features that need a newer one are rejected until an operator finalizes the upgrade.
+//! The cluster's active data format. Features that need a newer one are rejected until an operator finalizes the upgrade.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, Ordering};

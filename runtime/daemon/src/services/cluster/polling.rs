@@ -127,7 +127,7 @@ impl Cluster {
         }
     }
 
-    /// Returns the remaining delay until the next poll, after [`POLL_DELAY_MIN`] has elapsed.
+    /// Returns the delay until the next poll, minus the [`POLL_DELAY_MIN`] that the loop always waits.
     fn poll_delay(&self) -> Duration {
         let state = self.state();
         let now = self.0.clock.mono();

@@ -22,8 +22,8 @@ use super::{Cluster, lock};
 /// The time to wait for a direct reply before the command is stored in the table.
 const DIRECT_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The time for which a handled command is remembered, in addition to two lease periods. By then its sender
-/// has either stored it in the table or lost its lease.
+/// A handled command is remembered for this long plus two lease periods. By then its sender has either stored it in the
+/// command table or lost its lease.
 const DEDUP_WINDOW: Duration = Duration::from_mins(1);
 
 /// Maximum number of unread items in a feed. Further items are dropped.
@@ -38,9 +38,9 @@ type Reply = Arc<SetOnce<Vec<u8>>>;
 enum RelayMessageKind {
     /// A command with this topic.
     Command(String),
-    /// A feed item or a reply. An empty reply makes the sender fall back to the command table.
+    /// An item of a `RelayFeed`, or the reply to a command. After an empty reply, the requester uses the command table.
     Item,
-    /// The sender has its reply, and will never store the command in the table.
+    /// The node that sent a command has received the reply, and will never store the command in the table.
     Settled,
     /// The feed has no reader.
     Closed,
@@ -137,7 +137,7 @@ impl Cluster {
         }
     }
 
-    /// Claims a command from the table. If its direct copy arrived first, returns the reply to that copy instead.
+    /// Marks a command from the table as handled. If a copy arrived over a direct link first, returns that copy's reply.
     pub(super) fn claim_stored(&self, id: CommandId) -> Option<Reply> {
         lock(&self.0.relay.handled)
             .entry(id)

@@ -25,7 +25,7 @@ use crate::bundles::SUMMARY;
 use crate::services::jobs::STRANDED;
 use crate::services::keys;
 
-/// Errors that are raised only after the idempotency key was looked up, and so prove that the turn has no job.
+/// Submission errors that prove that the turn has no job yet, because they occur only after the idempotency key lookup.
 static CAPACITY_ERRORS: [&codes::Code; 4] = [
     &codes::NO_NODE,
     &codes::SERVER_BUSY,
@@ -152,8 +152,8 @@ impl ConversationService {
         }
     }
 
-    /// Whether a stopped turn has a write in flight, which cancelling would leave in doubt. `stopped` tracks when this
-    /// wait started.
+    /// Whether to delay cancelling a stopped turn because it has a write in flight, which would be left in doubt. `stopped`
+    /// tracks when this wait started.
     async fn should_wait_for_write(
         &self,
         turn: &ActiveTurn,
@@ -204,8 +204,8 @@ impl ConversationService {
         Ok(())
     }
 
-    /// Submits the turn's job. A stopped turn is submitted too, because only the idempotent submission can
-    /// find a job that the turn already has.
+    /// Submits the turn's job. This is done even for a stopped turn, because the idempotent submission is the only way to
+    /// find out whether the turn already has a job.
     async fn submit(
         &self,
         address: &ConversationAddress,

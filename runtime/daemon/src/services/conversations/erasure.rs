@@ -105,8 +105,8 @@ impl StoredConversations {
         }
     }
 
-    /// Erases the conversations, notes and tokens. If `service` is given, it first ends their turns, which may still
-    /// write notes.
+    /// Erases the conversations, notes and tokens. If `service` is given, the conversations' turns are ended first, because
+    /// a running turn could still write notes.
     pub(crate) async fn erase(
         &self,
         service: Option<&Arc<ConversationService>>,

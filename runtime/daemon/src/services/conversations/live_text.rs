@@ -1,8 +1,8 @@
-//! The text of replies in progress. It is held in memory on the node that runs the job, so that a reader can join at
-//! any time.
+//! The text of replies in progress. It is held in memory on the node that runs the job, so that a client can start watching
+//! at any time.
 //!
-//! A text is valid only until its run pauses or loses the job. The job may then continue on another node, so the
-//! journal becomes the source of the text.
+//! The text in memory is valid only until the job pauses or this node loses it. After that the text must be read from the
+//! journal, because the job may continue on another node.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,7 +21,7 @@ use super::{ConversationService, TICK};
 
 const TOPIC: &str = "turn text";
 
-/// The number of sweeps for which an unused text is retained, so that the reply of a cancelled turn can still use it.
+/// The number of cleanup passes that an unused live text survives, so that a cancelled turn's reply can still include it.
 const SWEEPS_MAX: u32 = 30;
 
 /// A watchable live text, which is `None` until an agent on this node starts writing.
@@ -30,7 +30,7 @@ type LiveTextSender = Arc<watch::Sender<Option<RunText>>>;
 /// The text that one run of a job has written so far.
 struct RunText {
     text: String,
-    /// The length of the preface, the text that was shown alongside tool calls.
+    /// The length of the preface, which is the text that the model wrote along with its tool calls.
     preface_len: usize,
     is_interrupted: Arc<dyn Fn() -> bool + Send + Sync>,
 }
@@ -43,8 +43,8 @@ impl RunText {
     }
 }
 
-/// A request to wait until a job's text differs from the reader's copy: the job, the copy's length and digest, and the
-/// timeout.
+/// A request to wait until a job's live text differs from the requester's copy. The fields are the job, the copy's length,
+/// the copy's digest and the timeout.
 type TextChangeRequest = (JobId, usize, Digest, Duration);
 
 /// This node's live texts, each with the number of sweeps since its last use.
@@ -162,8 +162,8 @@ impl ConversationService {
         .ok()?
     }
 
-    /// Returns the text that a cancelled job wrote after its preface. The job no longer has an owner, so all nodes are
-    /// queried; only the node of its last run has a text.
+    /// Returns the part of a cancelled job's live text that follows `preface`. All nodes are queried, because no node owns
+    /// the job any more. Only the node that last ran it has the text.
     pub(super) async fn unfinished_text(&self, job_id: JobId, preface: &str) -> String {
         let cards = self.cluster.cards();
         let changes = futures::future::join_all(

@@ -1,8 +1,8 @@
 //! The storage of conversation logs.
 //!
-//! A head row maps a hashed key to a conversation ID. It is cleared but never removed, so that no version or ID is
-//! reused. The rows under an ID are the entries (`e/`), message IDs (`m/`), chunks of large values (`p/`), shared
-//! writes (`w/`) and a snapshot (`s`).
+//! A head row maps the hash of a conversation's key to its ID. A deletion clears that row but never removes it, so that no
+//! row version or ID is reused. The rows under an ID are the entries (`e/`), message IDs (`m/`), chunks of large values
+//! (`p/`), the writes that turns share with later turns (`w/`) and a snapshot (`s`).
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -26,8 +26,8 @@ pub(super) const LOGS: ControlSpace = ControlSpace::ConversationLogs;
 const PAGE_ROWS: usize = 64;
 const SNAPSHOT_ENTRIES: u64 = 32;
 
-/// The number of entries that are read individually before falling back to a listing. There are usually no
-/// more than this, and a listing would read rows beyond the log.
+/// The number of log entries that are read one by one before switching to a range scan. Single reads come first because
+/// there are rarely more entries than this, and a scan would read rows beyond the log.
 const SINGLE_READS: u64 = 3;
 
 /// The size and age limits of the state cache.
@@ -55,7 +55,7 @@ pub(super) struct ConversationLogs {
     pub(super) clock: Arc<dyn Clock>,
     /// Notifications of this node's changes, sharded by the first byte of the ID.
     changes: Vec<Notify>,
-    /// The states after recent turns, by ID. A hit avoids reading a snapshot and the entries after it.
+    /// Recently active conversations' states, by conversation ID. A hit avoids reading a snapshot and the entries after it.
     cached: Mutex<HashMap<Digest, CachedState>>,
 }
 
@@ -134,7 +134,7 @@ impl ConversationLogs {
         rows::save(&*self.control, HEADS, &name, version, &address).await
     }
 
-    /// Returns the next page of a tenant's addresses. It is empty only at the end.
+    /// Returns the next page of a tenant's conversations. The page is empty only if there are no more.
     pub(super) async fn addresses(
         &self,
         tenant: &TenantId,
@@ -184,7 +184,7 @@ impl ConversationLogs {
         Ok(log)
     }
 
-    /// Opens a conversation, or returns `None` if it is damaged, so that it does not block work on the others.
+    /// Opens a conversation. Returns `None` if it is damaged, so that one damaged conversation does not block the others.
     pub(super) async fn open_readable(
         &self,
         address: &ConversationAddress,
@@ -324,8 +324,8 @@ impl ConversationLogs {
         self.remove_all(LOGS, &prefix).await
     }
 
-    /// Removes the cached API responses to a conversation's messages and feedback. They are recognized by the key at
-    /// the start of their body.
+    /// Removes the cached API responses to a conversation's message and feedback requests. A response is recognized by the
+    /// conversation key at the start of its body.
     async fn remove_responses(&self, address: &ConversationAddress) -> Result<(), StoreError> {
         let start = format!(r#"{{"key":{},"seq":"#, serde_json::json!(address.key));
         // Callers with access to all tenants act as the default tenant, but their responses are stored

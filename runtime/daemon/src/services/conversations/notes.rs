@@ -55,8 +55,8 @@ impl UserNotes {
         Ok(notes)
     }
 
-    /// Deletes all notes. The deletion time is stored under the bare prefix, so that a turn in progress cannot restore
-    /// any.
+    /// Deletes all notes in this set. The deletion time is stored in a row named after the prefix alone, so that a turn in
+    /// progress cannot restore a note.
     pub(super) async fn delete(&self, logs: &ConversationLogs) -> Result<(), StoreError> {
         let (version, _) = rows::load::<Timestamp>(&*logs.control, SPACE, &self.0).await?;
         rows::save(&*logs.control, SPACE, &self.0, version, &logs.clock.now()).await?;

@@ -33,8 +33,7 @@ use super::log::ConversationAddress;
 use super::notes::UserNotes;
 
 const READS_MAX: usize = 20;
-/// The number of bytes of each call's arguments and result that the history always retains, however many calls a turn
-/// has.
+/// The history keeps at least this many bytes of each call's arguments and of its result, however many calls a turn has.
 const CALL_BYTES_MIN: usize = 1000;
 const REMINDERS_MAX: usize = 32;
 
@@ -68,8 +67,8 @@ const fn end_event(turn: &ActiveTurn, end: TurnEnd) -> ConversationEvent {
 }
 
 impl ConversationService {
-    /// Returns the log entry for a job that has ended. Its deferred calls are applied first, so that a crash repeats
-    /// them instead of losing them.
+    /// Returns the log entry for a turn whose job has ended. First applies the job's deferred calls to conversation tools,
+    /// so that a crash repeats those calls instead of losing them.
     pub(super) async fn conclude_turn(
         &self,
         address: &ConversationAddress,
@@ -269,8 +268,8 @@ fn truncate_calls(calls: &mut [TurnCall], bytes_max: usize) {
     }
 }
 
-/// If `step` is a response of the agent that writes the reply, returns its steering messages and whether it is part of
-/// the preface.
+/// If `step` is a model response of the agent that writes the reply, returns the `steered` and `is_preface` fields of its
+/// `TurnStep::Responded`.
 fn response_info(step: &StepRow) -> Option<(&[u64], bool)> {
     match step.details.as_ref()?.turn.as_ref()? {
         TurnStep::Responded { steered, is_preface } => Some((steered, *is_preface)),
@@ -278,7 +277,7 @@ fn response_info(step: &StepRow) -> Option<(&[u64], bool)> {
     }
 }
 
-/// Returns the preface: the text that was shown to readers alongside tool calls and was not withdrawn.
+/// Returns the reply's preface: the text that the model wrote along with its tool calls since its task last restarted.
 pub(super) async fn read_preface(
     jobs: &dyn JobReads,
     job_id: JobId,
@@ -306,7 +305,7 @@ pub(super) async fn read_preface(
     Ok(preface)
 }
 
-/// Returns the number of the step at which a task last restarted, as it does after an escalation or a stall.
+/// Returns the index of the first step after a task's last restart, such as an escalation or a retry after a stall.
 async fn last_restart_step(jobs: &dyn JobReads, job_id: JobId, task_id: TaskId) -> Result<usize, UserError> {
     let mut job = JobState::new(job_id);
     let mut seq = 0;
@@ -322,7 +321,7 @@ async fn last_restart_step(jobs: &dyn JobReads, job_id: JobId, task_id: TaskId) 
     }
 }
 
-/// Returns a job's effect ledger entries, its calls of conversation tools and its latest reads, ordered by time.
+/// Returns a job's tool calls by time: its effect ledger entries, its calls to conversation tools and its latest reads.
 async fn collect_calls(
     jobs: &dyn JobReads,
     job: &JobRow,

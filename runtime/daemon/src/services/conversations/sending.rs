@@ -142,8 +142,8 @@ impl ConversationService {
         self.jobs.control(caller).forecast(turn).await.map(drop)
     }
 
-    /// Returns the existing entry of a message with the same ID, if any. The first attempt to append a
-    /// message stores the log's current position, and retries search from there.
+    /// Returns the existing entry of a message with the same ID, if any. The first request with an ID stores the log's
+    /// current position, and retries search the log from that position.
     async fn find_duplicate(
         &self,
         log: &ConversationLog<'_>,
@@ -180,8 +180,8 @@ impl ConversationService {
     }
 }
 
-/// Sets the tenant in `settings` to the caller's. Fails if a caller with access to all tenants names a different one in
-/// the job.
+/// Sets the tenant in `settings` to the one that the caller acts for. Fails if the caller has access to all tenants and
+/// `settings.job` names a different tenant.
 pub(super) fn assign_tenant(settings: &mut ConversationSettings, caller: &Caller) -> Result<(), UserError> {
     if caller.tenant.is_none() && settings.job.tenant != caller.acting_tenant() {
         return Err(UserError::new(

@@ -15,8 +15,8 @@ use super::{ConversationService, TICK};
 use crate::boot::mcp::client::OpenControlStore;
 use crate::services::rows;
 
-/// The number of rows read per page. It is small because most conversations have no such rows, and the last
-/// page reads beyond them.
+/// The number of rows read per page. It is small because most conversations have no shared writes, and the last page also
+/// reads unrelated rows.
 const PAGE_ROWS: usize = 4;
 
 fn prefix(address: &ConversationAddress) -> String {
@@ -44,7 +44,7 @@ impl ConversationService {
     }
 }
 
-/// Returns the function that a node's leads use to load the shared writes.
+/// Returns the function with which a job's lead loads the writes that a conversation's turns have shared.
 pub(crate) fn loader(open: OpenControlStore, clock: Arc<dyn Clock>) -> TurnWritesSource {
     Arc::new(move |tenant, key| {
         let logs = open().map(|control| ConversationLogs::new(control, Arc::clone(&clock)));

@@ -1,8 +1,8 @@
 //! Resolves the inputs of journaled jobs to paths on this node.
 //!
 //! A cluster journals symbolic names, which every node resolves locally: `FOLDER/PATH`, `upload/DIGEST/PATH`, or
-//! `upload@TENANT/DIGEST/PATH` for an upload of a tenant other than the job's. An absolute path was submitted by the
-//! owner or journaled by a single daemon.
+//! `upload@TENANT/DIGEST/PATH` for an upload of a tenant other than the job's. A path is absolute only if the data
+//! directory's owner submitted it or a single daemon journaled it.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -99,7 +99,7 @@ fn uploads_in(path: &Path, tenant: &TenantId) -> impl Iterator<Item = FileKey> {
     stored_uploads(path).map(|(key, _)| key).chain(named)
 }
 
-/// Returns each ancestor of `path` that looks like an upload in some data directory, with the rest of the path.
+/// Finds the ancestors of `path` that end in `TENANT/DIGEST`, as uploads do. Returns each one's key and the path below it.
 fn stored_uploads(path: &Path) -> impl Iterator<Item = (FileKey, &Path)> {
     path.ancestors().filter_map(|folder| {
         let key = FileKey {
@@ -123,8 +123,8 @@ pub(crate) fn resolve_within(root: &Path, below: &Path) -> Option<(PathBuf, Path
 }
 
 impl DaemonFiles {
-    /// Returns the function that a cluster node uses to open inputs. If `database` retries during an outage,
-    /// the function waits until the outage ends.
+    /// Returns the function that a cluster node uses to open inputs. If `database` is a handle that retries during an
+    /// outage, the function blocks until the outage ends.
     pub(crate) fn open_sources(&self, serve: LiveConfig, database: &Database) -> Option<OpenSources> {
         let files = self.clone();
         let store = self.shared.as_ref()?.with_database(database.clone());

@@ -1,4 +1,4 @@
-//! The fleet of a cluster: its roster is in the database, and its live nodes are those with a card.
+//! The fleet of a cluster. Its roster is stored in the database, and a node is live if it has a `NodeCard` there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,7 +34,7 @@ const DRAIN: &str = "drain";
 /// The interval between checks of snapshots, and of the certificate after a failure.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_mins(1);
 
-/// The number of maintenance rounds between regular checks of the certificate.
+/// The certificate is checked for renewal once in this many `MAINTENANCE_INTERVAL`s.
 const RENEWAL_ROUNDS: u64 = 60;
 
 /// The delay before failed background work is retried.
@@ -109,7 +109,7 @@ impl ClusterFleet {
         }
     }
 
-    /// Returns the number and the address of each live node that accepts links.
+    /// Returns the fleet number and address of each live node that accepts connections from other nodes.
     pub(super) fn live_nodes(&self) -> Vec<(u64, String)> {
         let cards = self.cluster.cards();
         let reachable = |card: &NodeCard| Some((card.fleet_number, card.address.clone()?));
@@ -158,7 +158,7 @@ impl ClusterFleet {
         }
     }
 
-    /// Periodically renews the certificate, and releases the snapshots of jobs that this node no longer owns.
+    /// Periodically renews the certificate, and releases the knowledge snapshots of jobs that this node no longer owns.
     async fn maintenance_loop(&self, knowledge: &KnowledgeHandle) {
         let mut rounds = delayed_interval(MAINTENANCE_INTERVAL);
         rounds.tick().await;
@@ -232,8 +232,8 @@ impl ClusterFleet {
         rows.sort_by(|one, other| (&one.name, &one.node).cmp(&(&other.name, &other.node)));
     }
 
-    /// Revokes a node, and returns once all nodes have applied the revocation. The name is looked up in `listed` first,
-    /// then in `former`.
+    /// Revokes a node, and returns once all nodes have applied the revocation. `wanted` is looked up among the `listed`
+    /// nodes first, and then among the `former` ones.
     pub(super) async fn revoke(
         &self,
         caller: &Caller,
@@ -270,7 +270,7 @@ impl ClusterFleet {
         Ok(RotatedAuthority { fingerprint })
     }
 
-    /// Makes the `wanted` node, or by default this one, hand over its jobs.
+    /// Makes a node hand over its jobs. `wanted` selects the node, and defaults to this one.
     pub(super) async fn drain(
         &self,
         caller: &Caller,
@@ -313,8 +313,8 @@ impl ClusterFleet {
     }
 }
 
-/// Releases the snapshots of jobs that this node does not own. A job that ends on another node never releases its
-/// snapshot here, so the undo log would grow without limit.
+/// Releases the knowledge snapshots of jobs that this node does not own. This is needed because a job that ends on another
+/// node never releases its snapshot here, so the undo log would grow without limit.
 async fn release_snapshots(cluster: &Cluster, knowledge: &KnowledgeHandle) -> Result<(), UserError> {
     let readers = knowledge.snapshot_jobs().await?;
     if readers.is_empty() {
@@ -329,7 +329,7 @@ async fn release_snapshots(cluster: &Cluster, knowledge: &KnowledgeHandle) -> Re
     Ok(())
 }
 
-/// Returns the row of a node that joined so recently that this one has not read its certificate.
+/// Returns a placeholder entry for a node that has just joined, and whose certificate this node has not read yet.
 fn new_node_row(card: &NodeCard) -> FleetNode {
     FleetNode {
         node: format!("{:016x}", card.fleet_number),

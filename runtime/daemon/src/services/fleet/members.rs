@@ -1,5 +1,5 @@
-//! Admits nodes to a fleet and revokes them, both for a command on the node with the certificate authority and for a
-//! caller of its daemon. Either way the change is written to the fleet folder, where the daemon picks it up.
+//! Admits nodes to a fleet and revokes them. Used both by CLI commands on the node that has the certificate authority and by
+//! that node's daemon. Either way the change is written to the fleet folder, where the daemon picks it up.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -114,8 +114,8 @@ async fn run_blocking<T: Send + 'static>(
     worked.unwrap_or_else(|error| Err(UserError::new(&codes::DEFECT, error)))
 }
 
-/// Finds a node by name, or else by a prefix of its number, and returns its number and name. A revoked node ranks below
-/// other matches of the same kind, because its name may have been reused.
+/// Finds a node by its name or by a prefix of its hexadecimal fleet number, and returns the number and the name. Name
+/// matches take precedence. Among equal matches, a revoked node comes last, because its name may have been reused.
 pub fn find(nodes: &[FleetNode], wanted: &str) -> Result<(u64, String), UserError> {
     let rank = |one: &FleetNode| {
         let is_named = one.name == wanted;

@@ -61,8 +61,8 @@ fn end_user_names(request: &RawRequest) -> Vec<String> {
 }
 
 impl GatewayInner {
-    /// Submits the job for a call. With an idempotency key, returns the job of an earlier request, unless that job
-    /// failed or was cancelled.
+    /// Submits the job for a call. If an earlier request had the same idempotency key, returns that request's job instead,
+    /// unless the job failed or was cancelled.
     pub(super) async fn submit_call(&self, caller: &Caller, call: &PlainCall) -> Result<JobId, UserError> {
         let prompt = display::shorten(&call.prompt, GOAL_CHARS_MAX).replace(char::is_control, " ");
         let prompt = if prompt.trim().is_empty() {
@@ -123,8 +123,8 @@ impl GatewayInner {
         Err(UserError::new(&codes::REQUEST_INVALID, message))
     }
 
-    /// Links a call's receipt to its job. If that fails, an erasure can still find the receipt by its end user or in
-    /// the reply.
+    /// Saves a `ProvenanceLink` from a call's job to its receipt. A failure is only logged, because an erasure can also find
+    /// the receipt through its end user or in the recorded reply.
     pub(super) async fn link_receipt(&self, caller: &Caller, call: &PlainCall, job_id: JobId) {
         let delivery = call
             .question
@@ -196,8 +196,8 @@ impl GatewayInner {
         Ok(model)
     }
 
-    /// Returns the provider that an agent selected by address, if the daemon can use it. The protocol's own vendor is
-    /// the client's default, so it does not count as a selection.
+    /// Returns the provider at the host name that an agent's request was addressed to, if the daemon can use that provider.
+    /// The default host of the request's protocol, such as `api.openai.com`, selects no provider.
     fn addressed_provider(&self, request: &RawRequest) -> Result<Option<String>, String> {
         let models = &self.parts.models;
         let address = request.delivery.addressee.as_str();
@@ -298,7 +298,7 @@ impl GatewayInner {
         })
     }
 
-    /// Starts a job's call, or waits for the result of an earlier request with the same key.
+    /// Makes the model call of a job. If an earlier request with the same idempotency key made it, waits for that result.
     pub(super) fn make_call(
         self: Arc<Self>,
         caller: Caller,

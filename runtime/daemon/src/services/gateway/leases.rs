@@ -1,4 +1,4 @@
-//! The task leases of one node: their tokens, their owners, and the responses to their numbered messages.
+//! The task leases of one node: their tokens, the callers that hold them, and the cached responses to workers' messages.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,11 +19,11 @@ const CACHED_RESPONSES_MAX: usize = 128;
 /// Maximum time that a request waits for its response. It is shorter than the idle timeout of proxies.
 const RESPONSE_WAIT: Duration = Duration::from_secs(20);
 
-/// The number of sweeps for which an ended lease still serves retries and reports why it ended.
+/// The number of cleanup passes that an ended lease survives, so that it can still answer retries and report why it ended.
 const RETENTION_SWEEPS: u8 = 3;
 
-/// The number of sweeps for which the lease of a suspended task is retained. Its worker may only find out at its next
-/// heartbeat.
+/// The number of cleanup passes that a suspended task's lease survives. It is high because the worker may not learn of the
+/// suspension until its next heartbeat.
 const SUSPENDED_RETENTION_SWEEPS: u8 = 60;
 
 /// The node's leases, by token.
@@ -38,12 +38,11 @@ struct Lease {
     inbox: Arc<TaskInbox>,
     /// The latest messages by number, each with the digest of its content.
     messages: BTreeMap<u64, (Digest, ResponseSlot)>,
-    /// The highest message number whose response was evicted.
+    /// The highest sequence number of a message whose cached response was evicted.
     last_evicted: u64,
     sweeps_since_end: u8,
 }
 
-/// Returns the node that issued a token.
 pub(super) fn issuing_node(token: &str) -> Option<NodeId> {
     token.split_once('.')?.0.parse().ok()
 }

@@ -17,7 +17,7 @@ use crate::bundles::archive::write_tar;
 /// The `version` of a declared bundle, which distinguishes it from a hand-written one.
 const DECLARED_VERSION: &str = "declared by a worker";
 
-/// The prefix of a declared bundle's description. It is followed by the workers' latest versions, oldest first.
+/// The prefix of a declared bundle's description. The rest lists the versions that workers last declared, oldest first.
 const HISTORY_PREFIX: &str = "Runs in workers. Versions so far:";
 
 const HISTORY_VERSIONS_MAX: usize = 10;

@@ -1,7 +1,7 @@
-//! Routes the polls and messages of workers to this node or to the node that runs their job.
+//! Routes each poll or message from an SDK worker to the node that runs the job concerned, which may be this node.
 //!
-//! An idle poll costs the database nothing: a node with waiting tasks notifies the others, and only then do they
-//! forward polls to it.
+//! An idle poll causes no database traffic, because polls are forwarded to another node only after that node has announced
+//! that it has waiting tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -37,10 +37,10 @@ const WORKERS: &str = "workers";
 const HEARTBEAT: &str = "worker heartbeat";
 const ASK: &str = "worker ask";
 
-/// The time that a poll waits for its tasks' descriptions. Including them saves one request per task.
+/// How long a poll waits for the descriptions of the tasks that it has leased. Including them saves one request per task.
 const DESCRIPTION_WAIT: Duration = Duration::from_millis(50);
 
-/// The intervals at which a cluster node checks for waiting tasks, and at which it repeats an unchanged advertisement.
+/// How often a cluster node checks for tasks that wait for a worker, and how often it re-announces them if nothing changed.
 const DEMAND_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const READVERTISE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -50,7 +50,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The demand for workers that each other node has advertised, and the time it did so.
 pub(super) type PeerDemands = BTreeMap<NodeId, (BTreeSet<Demand>, Duration)>;
 
-/// Tasks taken by a poll that has not responded yet. If the poll is dropped, their leases end immediately.
+/// Tasks that a poll has leased but not yet returned to the worker. If the poll is dropped, the leases end immediately.
 struct UndeliveredLeases(Vec<(String, JobId, Arc<TaskInbox>)>);
 
 impl Drop for UndeliveredLeases {

@@ -1,5 +1,5 @@
-//! Streams a model call that another node makes. The final reply repeats all parts of the stream, so a part
-//! that the link loses still arrives, only later.
+//! Streams a model call that another node makes. The final reply repeats all chunks of the stream, so a chunk that is lost
+//! between the nodes still arrives, only later.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,4 +1,4 @@
-//! Finds the jobs that a round may remove, without loading the others into memory.
+//! Finds the jobs that garbage collection may remove, without loading the others into memory.
 
 use std::collections::BTreeMap;
 
@@ -92,8 +92,8 @@ impl Collector {
         })
     }
 
-    /// Returns the jobs that may be deleted, by tenant: ended jobs, and partial ones if they have a retention period. A
-    /// job that is too young to expire is omitted, unless its tenant must free space or its parent is gone.
+    /// Returns the jobs that may be deleted, by tenant. These are the ended jobs and, if `serve.keep.partial` is set,
+    /// partial ones. A job that is too young to expire is included only if its tenant must free space or its parent is gone.
     pub(super) async fn removal_candidates(
         &self,
         serve: &ServeConfig,

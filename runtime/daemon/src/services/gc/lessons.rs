@@ -1,7 +1,7 @@
 //! The node-local part of an erasure: the node's knowledge, receipts and cached files.
 //!
-//! Lessons outlive their jobs. So before a job that produced lessons is collected, a row records the erasure
-//! subjects that the job belonged to.
+//! Lessons outlive the jobs that produced them. So before garbage collection removes such a job, it records the job's
+//! erasure subjects, such as its end user and conversation, in a control row.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,9 +33,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) enum ErasureStep {
     /// Finds the jobs that produced lessons. Private lessons are known to only one node.
     Teachers,
-    /// Finds the lessons from the given sources, and the jobs that were shown them.
+    /// Finds the lessons that came from the jobs in the filter, and the jobs that were shown those lessons.
     Survey(ErasureFilter),
-    /// Erases the lessons from the given sources.
+    /// Erases the lessons that came from the jobs in the filter.
     Erase(ErasureFilter),
     /// Removes the node's copies of deleted data, and all receipts of the given tenant.
     Clear(Option<TenantId>),
@@ -46,12 +46,12 @@ pub(super) enum ErasureStep {
 pub(super) struct ErasureStepResult {
     pub(super) lessons: BTreeSet<SignalId>,
     pub(super) jobs: BTreeSet<JobId>,
-    /// All of the tenant's recalls that have a receipt or a lesson.
+    /// The tenant's `recall` calls from external agents that still have a receipt or a lesson.
     #[serde(default)]
     pub(super) recalls: BTreeSet<JobId>,
 }
 
-/// Returns the tag under which a subject's collected jobs are recorded.
+/// Returns the tag that stands for an erasure subject in the rows that record garbage-collected jobs.
 fn subject_tag(tenant: &TenantId, subject: &ErasureSubject) -> String {
     match subject {
         ErasureSubject::Job(_) => subject.pseudonym(),
@@ -148,7 +148,8 @@ impl Collector {
         }
     }
 
-    /// Returns the jobs that produced lessons, and removes the rows of collected jobs whose lessons are gone.
+    /// Returns the jobs that produced lessons. Also removes the rows of garbage-collected jobs whose lessons no longer
+    /// exist.
     async fn lesson_sources(&self) -> Result<BTreeSet<JobId>, UserError> {
         if !self.arguments.cluster.allows_format(LABELS_FORMAT).await? {
             return Ok(self.arguments.knowledge_actor.source_jobs().await?);
@@ -164,8 +165,8 @@ impl Collector {
         Ok(teachers)
     }
 
-    /// Returns the jobs that produced lessons, with their ancestors. The ancestors are resolved up front, because a
-    /// round may remove them first.
+    /// Returns the jobs that produced lessons, with their ancestors. The ancestors are resolved up front, because garbage
+    /// collection may remove an ancestor before its descendant.
     pub(super) async fn lesson_sources_with_ancestors(
         &self,
     ) -> Result<BTreeMap<JobId, Vec<JobId>>, UserError> {
@@ -189,7 +190,7 @@ impl Collector {
         Ok(chain.split_off(1))
     }
 
-    /// Records the subjects whose erasure must also erase this job's lessons.
+    /// Records a job's end user, conversation, ancestors and uploads, so that erasing any of them also erases its lessons.
     pub(super) async fn record_lesson_source(
         &self,
         job_id: JobId,
@@ -218,7 +219,7 @@ impl Collector {
         Ok(())
     }
 
-    /// Returns a subject's already collected jobs whose lessons remain.
+    /// Returns the jobs of an erasure subject that were garbage-collected, but whose lessons still exist.
     pub(super) async fn collected_lesson_sources(
         &self,
         tenant: &TenantId,

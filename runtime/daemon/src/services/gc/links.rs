@@ -1,7 +1,7 @@
-//! Provenance links, which record the source of data that does not name it. A recall comes from an end user
-//! or a model call, and a reflection job from a recall.
+//! Provenance links, which tell an erasure where data came from if the data itself does not say. A recall (an external
+//! agent's request for lessons) is linked to its end user or model call, and a reflection job to its recall.
 //!
-//! A recall is identified by the job ID of its receipt, which is also stored in the lessons learned from it.
+//! A recall is identified by the job ID in its receipt. The lessons learned from the recall store the same ID.
 
 use std::collections::BTreeSet;
 
@@ -18,13 +18,13 @@ use anthill_contracts::ports::store::StoreError;
 use super::{Collector, retention_cutoff};
 use crate::services::rows;
 
-/// The control space of links. Older nodes expect a list of strings in each row of this space, and ignore
-/// rows that are not named after a job.
+/// The control space that stores provenance links. It is shared with older nodes, which expect a list of strings in each
+/// row, and ignore rows that are not named after a job.
 const SPACE: ControlSpace = ControlSpace::Teachers;
 const PREFIX: &str = "link/";
 const LINKS_PER_PAGE: usize = 1000;
 
-/// A record that a recall or a job must be erased together with its source.
+/// A record that `target`, which is a job or an external agent's recall, must be erased whenever `source` is.
 pub(crate) struct ProvenanceLink {
     pub(super) tenant: TenantId,
     /// The pseudonym of an [`ErasureSubject`].
@@ -100,7 +100,7 @@ pub(crate) fn receipt_from_reply(reply: &Blob) -> Option<ReceiptId> {
 }
 
 impl Collector {
-    /// Removes the links that no longer lead to a receipt, a job or a lesson.
+    /// Removes the provenance links whose target no longer has a receipt, a job, a lesson or a further link.
     pub(super) async fn collect_links(&self, teachers: &BTreeSet<JobId>) -> Result<(), UserError> {
         let control = &*self.arguments.control;
         let expired_before = retention_cutoff(self.arguments.clock.now(), self.arguments.keep_receipts);
@@ -122,8 +122,8 @@ impl Collector {
         }
     }
 
-    /// Returns the recalls found in the recorded responses of these calls. In data from earlier releases, the
-    /// response is the only link to a recall.
+    /// Returns the recalls whose receipts appear in the recorded responses of these model endpoint calls. This is needed for
+    /// data from earlier releases, which stored no `ProvenanceLink`.
     pub(super) async fn recorded_recalls(&self, calls: Vec<JobId>) -> Result<Vec<JobId>, StoreError> {
         let store = &self.arguments.store;
         let mut recalls = Vec::new();

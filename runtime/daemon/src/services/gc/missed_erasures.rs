@@ -23,8 +23,8 @@ fn prefix(node: u64) -> String {
     format!("missed/{node:016x}/")
 }
 
-/// Whether `card` belongs to the fleet member with this number or name, and that node's version is new enough
-/// to erase all of its copies.
+/// Whether `card` describes the node with this fleet number or name, and that node runs a version that is new enough to
+/// erase all of its copies of the data.
 fn can_erase_as(card: &NodeCard, node: u64, name: &str) -> bool {
     // A node that has just started has not published its number yet.
     (card.fleet_number == node || card.fleet_number == 0 && card.name == name)

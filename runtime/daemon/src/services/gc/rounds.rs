@@ -1,8 +1,8 @@
-//! Background rounds for collections and erasures, which may take longer than a request.
+//! Runs garbage collections and erasures in the background, because they may outlast a request. Each is called a round.
 //!
-//! A round continues whether or not its caller waits. A request always returns soon, with the round's number if it has
-//! not finished; the caller can then request that round's outcome. Doing a bounded part of the work in each request is
-//! not possible, because the removable blobs are known only after all journals have been scanned.
+//! A round continues whether or not its caller waits. If it does not finish soon, the request returns the round's ID, with
+//! which the caller can request the outcome later. Doing a bounded part of the work in each request is not possible, because
+//! the removable blobs are known only after all journals have been scanned.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -23,12 +23,12 @@ const ENDED_MAX: usize = 64;
 /// The result of a round, or its number if it is still in progress.
 pub(super) type Outcome<T> = Result<Result<T, u64>, UserError>;
 
-/// The rounds that callers have started, by request. Each round owns the data that it works on, even if its callers are
-/// gone.
+/// The background garbage collections or erasures that callers have started, keyed by request. Each owns the data that it
+/// works on, so it continues after its callers are gone.
 pub(super) struct BackgroundRounds<K, T>(Mutex<BackgroundRoundsInner<K, T>>);
 
 struct BackgroundRoundsInner<K, T> {
-    /// The last round of each request.
+    /// The latest background operation for each request key.
     last: BTreeMap<K, Round<T>>,
     tasks: JoinSet<()>,
 }
@@ -54,8 +54,8 @@ impl<K: Ord, T: Clone + Send + Sync + 'static> BackgroundRounds<K, T> {
         }))
     }
 
-    /// Waits a limited time for the outcome of the last round for `key`, if that has the number `asked` or is
-    /// in progress. Otherwise first starts a new round that runs `work`.
+    /// Waits a limited time for the outcome of the latest operation for `key`, if its ID is `asked` or it is still running.
+    /// Otherwise starts `work` as a new operation, and waits for that.
     pub(super) async fn wait_for_outcome<C>(
         &self,
         key: K,

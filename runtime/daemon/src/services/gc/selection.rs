@@ -34,7 +34,7 @@ pub(super) struct ErasureCandidate {
     origin: Option<JobId>,
     /// Whether this is a reflection job, which may have been given lessons to rewrite.
     is_reflection: bool,
-    /// Whether this is one of the tenant's reflection jobs about a recall.
+    /// Whether this is one of the tenant's `reflect` jobs, which write a lesson from an outcome.
     is_recall_reflection: bool,
 }
 
@@ -114,7 +114,7 @@ fn erasure_candidate(
     })
 }
 
-/// Adds to `chosen` the shadows, forks and children of its jobs, and everything linked to them, transitively.
+/// Adds to `chosen` the shadows, forks and children of its jobs, and the targets of their provenance links, transitively.
 fn add_copies(
     chosen: &mut BTreeSet<JobId>,
     all: &BTreeMap<JobId, ErasureCandidate>,
@@ -153,7 +153,7 @@ fn named_upload(tenant: &TenantId, subject: &ErasureSubject) -> Option<FileKey> 
     })
 }
 
-/// Returns a warning if some of the remaining recalls have no link and could belong to the erased end user.
+/// When an end user is erased, returns a warning if some `recalls` have no provenance link and so could be that user's.
 fn unlinked_recall_warning(
     subject: &ErasureSubject,
     mut recalls: BTreeSet<JobId>,
@@ -250,7 +250,7 @@ impl Collector {
         })
     }
 
-    /// Returns the links that are named in the specs of reflection jobs but were not saved because of a crash.
+    /// Returns the provenance links that a crash left unsaved, rebuilt from the `sources` parameter of reflection jobs.
     async fn unsaved_links(
         &self,
         all: &BTreeMap<JobId, ErasureCandidate>,
@@ -329,8 +329,8 @@ impl Collector {
         Ok(chosen)
     }
 
-    /// Returns a warning for each table that may be relevant to an erasure, but for which an earlier release stored
-    /// only the file name.
+    /// Returns a warning for each table job that may be relevant to an erasure, but whose upload is unknown because an
+    /// earlier release stored only the table's file name.
     async fn unlinked_table_warnings(
         &self,
         tenant: &TenantId,

@@ -69,7 +69,7 @@ struct IntegritySchedule {
 }
 
 impl IntegritySchedule {
-    /// Returns the last stage of the check that is due, if any.
+    /// Returns how far the check that is now due must go, as its last `CheckStage`. Returns `None` if no check is due.
     fn due_stage(&self, now: Duration) -> Option<CheckStage> {
         let pause = if self.is_suspect {
             SUSPECT_PAUSE

@@ -60,7 +60,7 @@ impl HoldServiceInner {
         Ok(self.control.record(entry, Some(change)).await?)
     }
 
-    /// Returns the number of levels set by the operators of `tenant`, or of all tenants.
+    /// Returns the number of degradation levels that `tenant` has set. `None` counts those set by operators of all tenants.
     fn level_count(&self, tenant: Option<&TenantId>) -> usize {
         let levels = self.levels.list();
         let own = levels.iter().filter(|known| known.tenant.as_ref() == tenant);

@@ -1,5 +1,5 @@
-//! Makes restored data safe to run. Its jobs may have made writes after the backup, and the record of those writes is
-//! lost.
+//! Makes data that was restored from a backup safe to run. Its jobs may have made writes after the backup was taken, and the
+//! restored journals do not record those writes.
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::event::LABELS_FORMAT;

@@ -22,11 +22,11 @@ pub(super) type AppliedHolds = BTreeMap<String, StoredHold>;
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct StoredHold {
     pub(super) version: u64,
-    /// In a cluster, the random ID of the last `kill`. Each node aborts its calls when it sees a new one.
+    /// In a cluster, a random ID for the last `kill` command. A node aborts the calls in the hold's scope when this changes.
     pub(super) kill: Option<u128>,
 }
 
-/// The value of a row that has a `kill`. Other rows contain only the hold.
+/// The stored value of a hold that has a kill ID. The row of any other hold contains only the `Hold`.
 #[derive(Serialize, Deserialize)]
 struct HoldWithKill {
     kill: u128,
@@ -100,8 +100,8 @@ pub(super) fn encode_hold(hold: Hold, kill: Option<u128>) -> Result<Vec<u8>, Use
     }
 }
 
-/// Decodes a row into its hold and the ID of its last `kill`, if any. A damaged row yields a hold on the scope in the
-/// row's name, which lasts until an operator lifts it. Skipping the row would start work that a person has stopped.
+/// Decodes a row into its hold and the ID of its last `kill`, if any. A damaged row is not skipped, because that would start
+/// work that a person has stopped. It becomes a hold on the scope in the row's name, until an operator lifts it.
 fn decode_hold(row: &ControlRow) -> Result<Option<(Hold, Option<u128>)>, StoreError> {
     if let Ok(HoldWithKill { kill, hold }) = rmp_serde::from_slice(&row.value) {
         return Ok(Some((hold, Some(kill))));

@@ -15,7 +15,7 @@ const PAGE_JOBS: usize = if cfg!(test) { 2 } else { 2000 };
 /// Maximum number of jobs that are read.
 const JOBS_MAX: usize = 100 * PAGE_JOBS;
 
-/// Maximum number of journals that are read because an older version wrote their rows.
+/// Maximum number of journals read to compute spending. Only jobs whose row an older version wrote need this.
 const OLD_ROWS_MAX: usize = 2000;
 
 const DAY_MS: u64 = 86_400_000;

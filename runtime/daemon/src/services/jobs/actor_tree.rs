@@ -16,7 +16,7 @@ use super::tenant_scope::{TenantScope, require_role};
 use super::{JobServiceInner, peers};
 use crate::services::audit_log::AuditedRequest;
 
-/// The timeout for another node's reply. It is longer than a node's timeout for its leads.
+/// The timeout for another node's reply. It is longer than the time for which that node waits for its job leads.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Maximum number of ids that an error lists.
@@ -25,7 +25,7 @@ const LISTED_MAX: usize = 5;
 /// The jobs to show, or `None` for all.
 pub(super) type JobSet = Option<BTreeSet<JobId>>;
 
-/// Returns the trees of all nodes, with all jobs or with one and its children.
+/// Returns the supervision trees of all nodes. If `job_id` is set, they show only that job and its child jobs.
 pub(super) async fn cluster_tree(
     inner: &JobServiceInner,
     scope: &TenantScope,

@@ -1,4 +1,4 @@
-//! The tool call audit, which merges each job's effect ledger with the tool steps that have no entry in it.
+//! The tool call audit. It lists each job's effect ledger entries, together with the tool calls that have no such entry.
 //!
 //! Jobs are listed newest first, and a job's calls within a page are sorted by time. A page ends after a fixed number
 //! of rows is read, however many match the filter, so an empty page can be followed by more.
@@ -26,7 +26,7 @@ const BATCH_ROWS: usize = 1000;
 /// Number of rows read after which a page ends.
 const PAGE_WORK_MAX: usize = 4000;
 
-/// Cost of opening a job, in rows.
+/// The number of rows that opening a job counts as toward `PAGE_WORK_MAX`.
 const JOB_WORK: usize = 20;
 
 /// The start of a page: a job, and the number of its ledger entries and steps already read. Formatted as
@@ -116,7 +116,7 @@ impl AuditBatch {
     }
 }
 
-/// Returns a batch of the caller's jobs, starting with the cursor's, and the job that follows them.
+/// Returns a batch of the caller's jobs, starting at the job in `start`, and the ID of the first job after the batch.
 async fn jobs_from(
     scope: &TenantScope,
     start: Option<AuditCursor>,
@@ -229,7 +229,7 @@ fn call_from_entry(entry: CallRow, since: Option<Timestamp>) -> AuditedCall {
     }
 }
 
-/// Converts a tool step that has no ledger entry to an audited call, which was allowed without a policy rule.
+/// Converts a tool step that has no ledger entry to an `AuditedCall`. It is reported as allowed, with no policy rule.
 fn call_from_step(job: &JobRow, step: StepRow) -> Option<AuditedCall> {
     let StepKind::Tool { call_id, tool, ok } = step.kind else {
         return None;

@@ -71,7 +71,7 @@ pub(super) async fn results(
     })
 }
 
-/// Returns the tasks of a batch with their jobs. A row's latest task comes last.
+/// Returns the tasks for a batch of table rows, each with its job's ID. If a row has several tasks, the latest comes last.
 async fn batch_tasks(
     scope: &TenantScope,
     job: &VisibleJob,

@@ -1,8 +1,9 @@
-//! Blob access control. A job may read the blobs that its journal references, including their chains, its bundle, and
-//! the bundle's files.
+//! Blob access control. A job may read its bundle, the bundle's files, and the blobs that its journal references. If such a
+//! blob is the end of a chain, the job may also read the earlier blobs in that chain.
 //!
-//! Blobs are content-addressed and shared between the jobs of all tenants, so knowing a hash grants nothing: the
-//! caller's own job must reference it. Blobs have no list of owners, because every append would have to update it.
+//! Blobs are content-addressed and shared between the jobs of all tenants, so knowing a hash grants nothing: the caller's
+//! own job must reference it. A blob does not list the jobs that use it, because every append would have to update that
+//! list.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};

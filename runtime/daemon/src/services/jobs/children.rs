@@ -1,5 +1,5 @@
-//! Placement of child jobs on nodes, and delivery of their parents' orders. Children take no job slot, because each
-//! parent limits its own.
+//! Chooses the node that runs each child job, and delivers the parent's `ChildOrder`s to it. Child jobs take no job slot,
+//! because each parent limits the number of its children.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

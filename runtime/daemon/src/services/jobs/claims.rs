@@ -33,10 +33,10 @@ const TICK: Duration = Duration::from_secs(1);
 pub(super) struct ClaimLoop {
     shared: Arc<JobServiceInner>,
     pacer: ClaimPacer,
-    /// The tenants with a job limit that this node has seen so far. The configuration cannot enumerate them, because a
-    /// limit may be a default.
+    /// The tenants that this node has found to have a job limit. They cannot be listed from the configuration, because a
+    /// tenant's limit may come from a default.
     limited_tenants: BTreeSet<TenantId>,
-    /// The node's single slot for a suspect.
+    /// The node's single slot for running a job that is suspected of crashing nodes.
     trial_slot: Arc<Semaphore>,
     cluster_state: ClaimClusterState,
     /// The hour in which held jobs were last retried.
@@ -114,7 +114,7 @@ impl ClaimLoop {
         }
     }
 
-    /// Claims a portion of the due jobs whose needs this node meets.
+    /// Claims some of the jobs that are ready to run and whose required resources this node has.
     async fn claim_in_cluster(&mut self, portion: ClaimPortion, nodes: usize) -> Result<(), UserError> {
         let shared = Arc::clone(&self.shared);
         let coordinator = shared.cluster.coordinator();
@@ -213,7 +213,7 @@ impl ClaimLoop {
         limits.chain(full.map(|(tenant, _)| (tenant, 0))).collect()
     }
 
-    /// Counts the suspects that have an owner.
+    /// Counts the jobs that are suspected of crashing nodes and that some node currently owns.
     async fn count_suspects(&self) -> Result<usize, UserError> {
         let mut count = 0;
         let owned = self.shared.cluster.retrying_coordinator().owned().await?;
@@ -235,7 +235,7 @@ fn is_new_suspect(row: &Assignment) -> bool {
     row.deaths >= SUSPECT_DEATHS && !row.needs.contains(TRIAL)
 }
 
-/// Republishes the node's card when it changes, for example after a reload, until the node stops.
+/// Republishes the `NodeCard` whenever it changes, for example after a reload. Runs until the node stops.
 pub(super) async fn refresh_card(inner: Arc<JobServiceInner>) {
     while !inner.node.has_ended() {
         sleep(TICK).await;

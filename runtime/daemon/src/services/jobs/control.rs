@@ -32,7 +32,7 @@ use anthill_supervisors::watch::JobEnd;
 pub(super) struct CallerJobControl(pub(super) JobRouter);
 
 impl CallerJobControl {
-    /// Rejects a job that a node of the previous version could not read.
+    /// Rejects a job that needs a newer data format than the cluster's active one, because older nodes could not read it.
     async fn check_format(&self, spec: &JobSpec) -> Result<(), UserError> {
         let cluster = &self.0.local.shared.cluster;
         cluster
@@ -96,8 +96,8 @@ impl CallerJobControl {
         calls::reload(&self.0.local.scope, call).await
     }
 
-    /// Records a command on a job in the audit log. The journal records only who submitted the job and who
-    /// answered its requests.
+    /// Records a command on a job in the audit log. This is needed because the journal records only who submitted the job
+    /// and who answered its requests.
     async fn audit(&self, command: &str, job_id: JobId) -> Result<AuditedRequest, UserError> {
         self.audit_object(command, &job_id.to_string(), job_id).await
     }

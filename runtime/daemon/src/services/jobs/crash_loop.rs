@@ -8,10 +8,10 @@
 //! after hours. The last suspect is resumed once the daemon has stayed up that long without it. If the daemon then
 //! crashes again within the same time, the job waits for a person.
 //!
-//! With occasional power failures, either jobs make progress in between or the daemon also dies without the last
-//! suspect, and the search starts over. A job that makes progress after each start is suspected only once it stalls;
-//! otherwise a person who repeatedly kills a busy daemon would stop good jobs. Jobs are not cleared after a fixed time,
-//! because a job that takes longer to crash the daemon would never be found.
+//! Occasional power failures do not get a job quarantined: either the jobs make progress in between, or the daemon also dies
+//! without the last suspect and the search starts over. A job that makes progress after each start is suspected only once it
+//! stalls; otherwise a person who repeatedly kills a busy daemon would stop good jobs. Suspicion does not expire after a
+//! fixed time, because a job that takes longer than that to crash the daemon would never be found.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -32,10 +32,10 @@ use tracing::warn;
 use super::wakeup::{self, ResumableJob};
 use super::{JobServiceInner, suspects};
 
-/// The name of the row.
+/// The name of the control row that holds the `StartupRecord`.
 const ROW: &str = "open";
 
-/// Maximum number of startup rows: the current row, and the one that earlier versions wrote.
+/// Maximum number of rows in `ControlSpace::Starts`: the current one, and one that earlier versions of anthill wrote.
 const ROWS: usize = 2;
 
 /// The number of consecutive daemon crashes after which a job that ran during each, without progress, becomes a
@@ -49,18 +49,17 @@ const MARKS_MAX: usize = 1_900;
 /// The uptime after which a crash is no longer blamed on the jobs that were resumed at startup.
 const STABLE_UPTIME: Duration = Duration::from_hours(24);
 
-/// The minimum time for which the daemon must stay up, with or without a group of jobs, before that uptime
-/// counts as evidence.
+/// The minimum time for which the daemon must stay up after resuming a group of jobs, before the next group is resumed.
 const OBSERVATION_MIN: Duration = Duration::from_secs(4);
 
-/// The uptime at which the first checkpoint is written.
+/// The uptime at which the daemon first writes its uptime to the `StartupRecord`.
 const FIRST_CHECKPOINT: Duration = Duration::from_secs(1);
 
 /// The pause detail of a quarantined job.
 const QUARANTINE_DETAIL: &str = "the daemon crashed every time it resumed this job, and stayed up without it; the job is no longer \
  resumed automatically, but `anthill job resume` retries it";
 
-/// A job's id, its progress when it was resumed, and the number of consecutive crashes it had seen without progress.
+/// A job's ID, its progress counter when it was resumed, and its number of consecutive daemon crashes without progress.
 type ResumeMark = (JobId, u64, u32);
 
 /// The stored record of a daemon's start. New fields must be appended and have a default.
@@ -68,13 +67,13 @@ type ResumeMark = (JobId, u64, u32);
 struct StartupRecord {
     /// The resumed jobs, one of which may be the cause if the daemon crashes now.
     on: Vec<ResumeMark>,
-    /// The suspects that wait until the daemon has stayed up with the jobs in `on`.
+    /// The jobs suspected of crashing the daemon that wait until it has stayed up while running the jobs in `on`.
     held: Vec<ResumeMark>,
-    /// The time for which the daemon must stay up before the next group of suspects is resumed.
+    /// How long the daemon must stay up before it resumes the next group of jobs that are suspected of crashing it.
     patience: Duration,
     /// The recorded uptime since the current group was resumed.
     lived: Duration,
-    /// The sole remaining suspect, if any. It is resumed once the daemon has stayed up without it.
+    /// The only job still suspected of crashing the daemon, if any. It is resumed once the daemon has stayed up without it.
     last: Option<JobId>,
 }
 
@@ -87,7 +86,7 @@ struct ResumePlan {
 }
 
 impl StartupRecord {
-    /// Returns the record of the start that follows a crash, and the plan for resuming the open `jobs`.
+    /// Given the crashed daemon's record, returns the new daemon's record and the plan for resuming the open `jobs`.
     fn after_crash(&self, mut jobs: Vec<ResumableJob>) -> (Self, ResumePlan) {
         let on = index_crash_counts(&self.on);
         for job in &mut jobs {
@@ -156,8 +155,8 @@ impl StartupRecord {
         groups
     }
 
-    /// Resets the record for the next group of jobs; `left` are the groups that still wait after it. Returns
-    /// how long the daemon must stay up with that group.
+    /// Resets the record before the next group of jobs is resumed. `left` contains the groups after that one. Returns how
+    /// long the daemon must stay up while running the group.
     fn start_next_group(&mut self, left: &VecDeque<Vec<ResumableJob>>) -> Duration {
         self.on.clear();
         self.lived = Duration::ZERO;
@@ -176,7 +175,7 @@ impl StartupRecord {
     }
 }
 
-/// Returns a job's entry for the record, or `None` if only other jobs are suspected.
+/// Returns a job's entry for the `StartupRecord`, or `None` if the crashes are blamed on other jobs.
 fn resume_mark(job: &ResumableJob) -> Option<ResumeMark> {
     Some((job.job_id, job.progress, job.deaths?))
 }
@@ -187,22 +186,22 @@ fn index_crash_counts(marks: &[ResumeMark]) -> BTreeMap<(JobId, u64), u32> {
     marks.iter().map(state).collect()
 }
 
-/// Returns the uptime of the next checkpoint. It doubles each time, so a day costs few writes.
+/// Returns the uptime at which the uptime is next saved. The value doubles each time, so a whole day needs few writes.
 fn next_checkpoint(lived: Duration) -> Duration {
     lived.saturating_mul(2).max(FIRST_CHECKPOINT)
 }
 
-/// Maintains the record of this start. Without a control store, every start counts as the first. Cluster nodes have no
-/// such record; see [`suspects`].
+/// Maintains the `StartupRecord` of this daemon process. Without a control store, earlier crashes are unknown. Cluster nodes
+/// have no such record; see [`suspects`].
 pub(super) struct CrashLoopGuard {
     control: Option<Arc<dyn ControlStore>>,
     record: Mutex<StartupRow>,
     /// Jobs that are about to be resumed and are not yet recorded.
     pending: std::sync::Mutex<Vec<ResumeMark>>,
-    /// The crash counts of jobs that have not started yet. A missing entry means 0, and `None` that the job is not to
-    /// be recorded.
+    /// The crash counts of jobs that have not started yet. A job without an entry has a count of 0. A job whose entry is
+    /// `None` is left out of the `StartupRecord`.
     deaths: std::sync::Mutex<BTreeMap<JobId, Option<u32>>>,
-    /// The number of the last group that may run.
+    /// The index of the last group of jobs in the `ResumePlan` that may be resumed so far.
     group: AtomicUsize,
 }
 
@@ -246,8 +245,8 @@ impl CrashLoopGuard {
         record.start.on.retain(|(running, ..)| *running != job_id);
     }
 
-    /// Returns one marker resource for each group of jobs that may run now. A job is resumed only once its group's
-    /// marker is offered.
+    /// Returns a pseudo-resource for each group of jobs that may now be resumed. A delayed job requires its group's
+    /// pseudo-resource, so it cannot be claimed earlier.
     pub(super) fn offers(&self) -> Resources {
         (1..=self.group.load(Ordering::SeqCst))
             .map(suspects::group_marker)
@@ -294,7 +293,7 @@ impl CrashLoopGuard {
         Ok(stored::decode("the record of the last start", &row.value)?)
     }
 
-    /// Durably records that the next group is about to be resumed. Returns how long the daemon must stay up with it.
+    /// Durably records that the next group of jobs is about to be resumed. Returns how long the daemon must then stay up.
     async fn start_next_group(&self, left: &VecDeque<Vec<ResumableJob>>) -> Duration {
         let mut record = self.record.lock().await;
         let patience = record.start.start_next_group(left);
@@ -348,7 +347,8 @@ impl CrashLoopGuard {
     }
 }
 
-/// Makes the open jobs of a single daemon due. Returns their number, and a future that admits the later groups.
+/// Makes a single daemon's open jobs available to the claim loop. Returns their number, and a future that releases the
+/// delayed groups of jobs one by one.
 pub(super) async fn seed_open_jobs(
     inner: Arc<JobServiceInner>,
 ) -> Result<(usize, impl Future<Output = ()>), UserError> {

@@ -7,7 +7,7 @@ use anthill_contracts::fault::UserError;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-/// A service's background tasks. Dropping the last clone aborts them, so a task must not hold one.
+/// A service's background tasks. Dropping the last clone aborts them, so a task must not hold a clone.
 #[derive(Clone, Default)]
 pub(super) struct DetachedTasks(Arc<Mutex<JoinSet<()>>>);
 

@@ -55,7 +55,7 @@ impl JobService {
         self.shared.slots.is_closed()
     }
 
-    /// Prevents a service that is not yet open from starting jobs, because its predecessor was drained.
+    /// Prevents the service from starting jobs. Called before `open` if the node's previous incarnation was drained.
     pub fn mark_drained(&self) {
         self.shared.slots.close();
     }

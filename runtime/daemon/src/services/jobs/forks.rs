@@ -54,8 +54,8 @@ impl LocalJobCommands {
             .await
     }
 
-    /// Starts a live fork unless another live fork may still write. This node owns the parent meanwhile, so
-    /// that other nodes cannot start one too.
+    /// Starts a live (non-draft) fork, unless another live fork of the same parent may still write. This node owns the
+    /// parent job meanwhile, so that no other node can start such a fork concurrently.
     async fn start_live(
         &self,
         parent: &JobRow,
@@ -193,7 +193,8 @@ impl LocalJobCommands {
         self.finish_start(job_id, room, started.map(Some)).await
     }
 
-    /// Runs the shadow of a newly started job, if its rollout samples it. Half of the slots are reserved for live jobs.
+    /// Runs the shadow of a newly started job, if the rollout samples that job. Does nothing if half of the node's or the
+    /// tenant's job slots are in use, because the rest are reserved for live jobs.
     pub(super) async fn run_shadow(&self, rollouts: &Rollouts, live: JobId, spec: JobSpec) {
         let places = &self.shared.slots;
         let most = self.shared.admission.jobs_max(&spec.tenant);

@@ -1,8 +1,8 @@
 //! Idempotency keys of job submissions, which let a caller retry after losing the response.
 //!
-//! The key and the job id are stored before the job is. Whatever fails in between, a retry either finds the one job or
-//! submits it under the same id. A key without a job does not bind the request, so a rejected request can be corrected
-//! and sent again.
+//! The key and the job id are stored before the job is. Whatever fails in between, a retry either finds the job or submits
+//! it under the same id. A key whose job does not exist may be reused with a different request, so a rejected request can be
+//! corrected and sent again.
 
 use std::sync::Arc;
 
@@ -89,8 +89,8 @@ impl IdempotencyKeys {
         Err(UserError::new(&codes::OWNER_CHANGED, message))
     }
 
-    /// Deletes the records of jobs that were created before `before` and do not exist. A newer job's submission may
-    /// still be in flight.
+    /// Deletes the records whose job ID is older than `before` and whose job does not exist. Newer records are kept, because
+    /// their submission may still be in flight.
     pub(super) async fn prune(&self, store: &dyn Store, before: Timestamp) -> Result<(), UserError> {
         let later = JobId::new(before.0, 0);
         let mut seen = String::new();
@@ -139,8 +139,8 @@ fn default_spec() -> serde_json::Result<JobSpec> {
     serde_json::from_value(json!({ "name": "", "goal": "" }))
 }
 
-/// Removes the fields that equal their default, or are empty if no default is known, so that adding a field changes no
-/// hash.
+/// Removes the fields that equal their default, so that adding a field does not change existing hashes. A field without a
+/// known default is removed if it is empty.
 fn drop_defaults(value: &mut Value, default: &Value) {
     match value {
         Value::Array(items) => items
@@ -169,9 +169,8 @@ fn drop_defaults(value: &mut Value, default: &Value) {
     }
 }
 
-/// Whether a request matches a job that an older version recorded under the hash `known`. That hash depends
-/// on which fields the older version had, so on a mismatch the fields that admission leaves unchanged are
-/// compared instead.
+/// Whether a request matches a job that an older version of anthill recorded under the hash `known`. That hash depends on
+/// which fields the older version had. So if the hashes differ, this compares the fields that admission leaves unchanged.
 pub(super) fn matches_legacy_record(asked: &JobSpec, known: Digest, job: &JobSpec) -> bool {
     let untraced = JobSpec {
         trace: None,

@@ -18,7 +18,7 @@ use anthill_supervisors::watch::{JobEnd, JobWatch};
 /// The poll interval for a job that another process runs.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The number of polls per check that the job is still running, which costs a scan of its journal.
+/// Whether the job is still running is checked only once in this many polls, because the check scans its journal.
 const POLLS_PER_STATUS_CHECK: u32 = 10;
 
 /// The initial poll interval for a job on another node. It doubles while the job has no new frames.
@@ -34,9 +34,9 @@ const PAGE_ROWS: usize = 1000;
 pub(super) enum LeadProcess {
     /// The node of this process, and the other nodes of its cluster.
     Local(Arc<JobServiceInner>),
-    /// Another process, if the callback reports that one has locked the data directory. That process runs a
-    /// single job, so any other job that is marked as running was left behind by a process that died. The
-    /// clock belongs to this process.
+    /// Another process, if there is one. The callback returns whether a process has locked the data directory. That process
+    /// runs a single job, so any other job that is marked as running was left behind by a process that died. The clock
+    /// belongs to this process.
     External(Arc<dyn Fn() -> bool + Send + Sync>, Arc<dyn Clock>),
 }
 
@@ -115,7 +115,7 @@ impl LeadProcess {
         }
     }
 
-    /// Whether the cluster resumes a job whose run on this node ended with `end`.
+    /// Whether the cluster will resume a job that stopped on this node with `end`.
     pub(super) fn continues_after(&self, end: &JobEnd) -> bool {
         let is_cut_short = end.problem.is_some() || end.reason == Some(ReasonCode::Interrupted);
         is_cut_short && matches!(self, Self::Local(shared) if shared.cluster.is_shared())
@@ -129,8 +129,8 @@ impl LeadProcess {
         shared.cluster.is_shared() && (is_over || shared.cluster.is_lost())
     }
 
-    /// Waits at the end of a job's journal. `next_seq` is the next frame's sequence number, and `looks` is the number
-    /// of earlier polls.
+    /// Waits for more frames at the end of a job's journal. `next_seq` is the next frame's sequence number, and `looks` is
+    /// the number of earlier polls.
     pub(super) async fn wait_at_tail(
         &self,
         store: &dyn Store,
@@ -215,8 +215,8 @@ async fn wait_at_tail_in_daemon(
     }
 }
 
-/// Returns the job that another process is running: the most recently updated running job, or its parent. All pages are
-/// searched, because it may be an old job that was resumed.
+/// Returns the job that another process is running: the most recently updated running job, or its parent. All running jobs
+/// are searched, because the process may have resumed an old one.
 async fn newest_running(store: &dyn Store) -> Result<Option<JobId>, StoreError> {
     let mut filter = JobFilter {
         state: Some(JobStatus::Running),

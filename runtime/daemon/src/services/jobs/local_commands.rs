@@ -1,4 +1,4 @@
-//! The job commands that this node executes for one caller. The node acquires each job before it writes to it.
+//! The job commands that this node executes for one caller. The node takes ownership of a job before it writes to it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -50,8 +50,8 @@ pub(super) enum JobMutation {
 /// A started run with its permit, or `None` if no run was needed.
 pub(super) type StartedRun = Option<(JobRun, JobPermit)>;
 
-/// Executes one caller's job commands on this node. A command first waits for its lock, so it is dropped with its
-/// payload if the caller disconnects meanwhile. Once it has the lock, it runs to completion in [`DetachedTasks`].
+/// Executes one caller's job commands on this node. A command waits for its lock in the caller's future, so that it and its
+/// payload are dropped if the caller disconnects. Once it has the lock, it runs to completion in [`DetachedTasks`].
 pub(super) struct LocalJobCommands {
     pub(super) caller: Caller,
     pub(super) scope: TenantScope,
@@ -144,9 +144,8 @@ impl LocalJobCommands {
         if is_call(spec) { job_id.of_call() } else { job_id }
     }
 
-    /// Submits a job under an idempotency key. A node writes the key's record while it owns the job ID in
-    /// that record, and before the job exists. So if that job has neither an owner nor a journal, no
-    /// submission is in flight.
+    /// Submits a job under an idempotency key. A node takes ownership of the job ID, then writes the key's record, and then
+    /// creates the job. So if the recorded job has neither an owning node nor a journal, no submission is in flight.
     async fn submit_idempotent(
         &self,
         submissions: &IdempotencyKeys,
@@ -316,7 +315,8 @@ impl LocalJobCommands {
         checking.await?
     }
 
-    /// Returns the caller's error for a job that cannot start. Faults in the operator's files are shown only to the owner and in the log.
+    /// Returns the error to show to the caller for a job that cannot start. The details of an invalid bundle are only
+    /// logged, unless the caller owns the data directory, because they describe the operator's files.
     pub(super) fn redact_error(&self, problem: UserError) -> UserError {
         if self.caller.is_owner || problem.code != &codes::BUNDLE_INVALID {
             return problem;
@@ -325,8 +325,8 @@ impl LocalJobCommands {
         problem.in_short()
     }
 
-    /// Applies a change to a job on this node, and returns the job's final status if it was cancelled.
-    /// `logging` runs once the job's lock is held.
+    /// Applies a change to a job on this node, and returns the job's final status if it was cancelled. `logging` writes the
+    /// audit log entry, and is awaited once the job's lock is held.
     pub(super) async fn change(
         self: &Arc<Self>,
         tasks: &DetachedTasks,
@@ -558,7 +558,7 @@ pub(super) async fn hold_until_end(started: StartedRun) {
     }
 }
 
-/// Whether a verdict on a job applies to this task.
+/// Whether a person's verdict on a whole job also counts for this task.
 fn verdict_applies(task: &TaskRow) -> bool {
     task.status == TaskStatus::Succeeded || task.reason.is_some_and(ReasonCode::judges_work)
 }

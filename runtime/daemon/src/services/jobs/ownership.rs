@@ -1,4 +1,5 @@
-//! Job ownership: a node acquires a job before writing to it, and releases it with its wake time.
+//! Job ownership: a node acquires a job before writing to it. When it releases the job, it stores the job's wake time, which
+//! is when some node should resume it.
 //!
 //! Every function here that takes a job expects the caller to hold the job's lock, so that a release never
 //! undoes a later acquisition by the same node. Writes use the database handle that retries until the outcome
@@ -28,16 +29,16 @@ const FAILURES_MAX: u32 = 3;
 /// The delay before a job that failed to run is offered to the cluster again.
 const FAILURE_DELAY: Duration = Duration::from_secs(1);
 
-/// The delay before an acquisition is retried for a tenant that is at its limit. A caller may see a job end,
-/// and submit another, just before the first is released.
+/// The delay before retrying to acquire a job whose tenant is at its job limit. The retry is needed because a caller may see
+/// one job end, and submit another, just before the node releases the first.
 const RELEASE_DELAY: Duration = Duration::from_millis(100);
 
-/// Determines whether a job that was paused by a hold or a tenant's budget is due when it is released.
+/// Whether a job that a hold or a tenant's budget has paused may be claimed again once its node releases it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HeldJobPolicy {
     /// The job has just been blocked, and waits.
     Wait,
-    /// The job is due unless it would only pause again.
+    /// The job may be claimed, unless it would only pause again.
     MayResume,
 }
 
@@ -156,9 +157,9 @@ impl JobServiceInner {
 
     /// Releases a job whose run failed for a reason that its journal does not record. Takes the job's lock itself.
     ///
-    /// A single daemon leaves the job to a person or to its next start. A cluster never restarts as a whole,
-    /// and its other nodes cannot see the problem, so it retries the job and eventually records the problem
-    /// by quarantining it.
+    /// A single daemon leaves the job stopped until a person resumes it or the daemon restarts. A cluster instead retries
+    /// the job and eventually quarantines it, which records the problem. This is because a cluster never restarts as a
+    /// whole, and the other nodes cannot see an unrecorded problem.
     pub(super) async fn release_failed(&self, job_id: JobId, tenant: &TenantId, problem: &UserError) {
         let is_shared = self.cluster.is_shared();
         let passing = [
@@ -202,7 +203,8 @@ impl JobServiceInner {
         self.release(job_id, tenant, HeldJobPolicy::MayResume).await;
     }
 
-    /// Records why a single daemon cannot run an owned job, so that people are notified. Its next start still resumes the job.
+    /// Journals why a single daemon cannot run a job, so that people are notified. The daemon resumes the job after a
+    /// restart.
     async fn record_failure(&self, job_id: JobId, problem: &UserError) {
         let of_store = [
             &codes::DISK_FULL,
@@ -326,7 +328,8 @@ pub(super) fn is_abandoned(job: &JobRow) -> bool {
     job.status == JobStatus::Running && job.submitter.is_none()
 }
 
-/// Whether a daemon resumes a job automatically: its process stopped, it was held, or its wait is over.
+/// Whether a daemon resumes a job automatically. It does so if the job's process stopped, a hold paused the job, or the
+/// job's wait is over.
 fn should_auto_resume(job: &JobRow, now: Timestamp) -> bool {
     let is_due = match job.status {
         JobStatus::Running => true,

@@ -1,5 +1,4 @@
-//! The job service's access to the other nodes of a cluster: their cards, and the requests that it forwards to them for
-//! a caller.
+//! The job service's access to the other nodes of a cluster: reads their `NodeCard`s, and forwards callers' requests.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -97,8 +96,8 @@ impl JobServiceInner {
         nodes
     }
 
-    /// Returns an empty set if some node that accepts jobs is known to meet all `needs`. Otherwise returns the needs
-    /// that no such node has, or all of them if they are only missing in combination.
+    /// Returns an empty set if some node that accepts jobs is known to have all the resources in `needs`. Otherwise returns
+    /// the resources that no such node has. If each is on some node but no node has them all, returns all of `needs`.
     pub(super) async fn needs_missing_in_cluster(&self, needs: &Resources) -> Result<Resources, UserError> {
         let unmet = if self.slots.is_closed() {
             needs.clone()
@@ -137,7 +136,7 @@ impl JobServiceInner {
     }
 }
 
-/// Formats needs for an error message. A machine's paths are shown only to its owner.
+/// Formats required resources for an error message. Local paths are shown only to the data directory's owner.
 pub(super) fn format_needs(needs: &Resources, caller: &Caller) -> String {
     let shown = |need: &String| match need.split_once(':') {
         Some((kind, name)) if name.starts_with('/') && !caller.is_owner => format!("a {kind} of the machine"),

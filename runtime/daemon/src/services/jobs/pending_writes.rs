@@ -1,5 +1,4 @@
-//! Waiting for a job's pending writes: those of an interrupted conversation turn, or those of a rival, which
-//! is another job on the same keyed table.
+//! Waits for pending writes: those of an interrupted conversation turn, or those of another job on the same keyed table.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -17,7 +16,7 @@ use super::{JobService, JobServiceInner, remote_commands};
 
 const TOPIC: &str = "interrupt";
 
-/// The interval between checks of the rival run.
+/// The interval between checks of whether another job on the same table still blocks this one.
 const RIVAL_POLL: Duration = Duration::from_secs(1);
 
 impl JobService {
@@ -67,7 +66,7 @@ fn find_rival(job: &JobRow) -> Option<JobId> {
         .conflicting_table_job()
 }
 
-/// Resumes a job that paused for another run of its table, once that run no longer blocks it.
+/// Resumes a job that paused because of another job on the same table, once the other job no longer blocks it.
 pub(super) async fn resume_after_rival(shared: Weak<JobServiceInner>, job_id: JobId) {
     while let Some(shared) = shared.upgrade()
         && wake_unless_blocked(shared, job_id).await.unwrap_or(true)

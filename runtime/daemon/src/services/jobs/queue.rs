@@ -1,5 +1,5 @@
-//! Per-tenant job queues. A queued job is stored and due but has no owner, so the claim loop starts it like a job whose
-//! node has stopped: oldest first, and within its tenant's limit.
+//! Per-tenant job queues. A queued job is stored and ready to run, but no node owns it. The claim loop therefore starts it
+//! like a job whose node has stopped: oldest first, and within its tenant's limit.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -121,7 +121,7 @@ impl JobServiceInner {
         Ok(ages)
     }
 
-    /// Returns the number of jobs in queues whose tenants are at their limit.
+    /// Returns the total number of queued jobs of the tenants that are at their job limit.
     pub(super) async fn queued_at_limit(&self) -> Result<u64, StoreError> {
         let mut jobs = 0;
         for tenant in self.admission.queues().into_keys() {

@@ -73,8 +73,8 @@ pub(super) fn serve(service: &JobService) {
     );
 }
 
-/// Registers a handler whose requests name a caller. A rejection is sent as a successful reply, so that the sender can
-/// distinguish it from a lost reply.
+/// Registers a handler for requests that are forwarded on behalf of a `Caller`. A rejection is sent as a successful reply,
+/// so that the sender can distinguish it from a lost reply.
 fn register_for_caller<Q, A, F>(
     service: &JobService,
     topic: &'static str,
@@ -90,7 +90,8 @@ fn register_for_caller<Q, A, F>(
     });
 }
 
-/// Registers a handler for a topic. The service owns the cluster, so the handler holds only a weak reference to it.
+/// Registers a handler for a topic. The handler holds only a weak reference to the service, because the service owns the
+/// `Cluster` that stores the handler.
 pub(super) fn register<Q, A, F>(
     service: &JobService,
     topic: &'static str,

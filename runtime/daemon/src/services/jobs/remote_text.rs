@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::{JobServiceInner, peers};
 use crate::services::cluster::RelayFeed;
 
-/// The interval between checks of a quiet job's owner.
+/// How often to check which node owns a job while no live text arrives.
 const OWNER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns an endless stream of a job's live text, which follows the job when its owner changes.

@@ -1,5 +1,5 @@
-//! Request routing: a caller's request goes to the job's owner, else to this node, else to a node with a free slot and
-//! the required resources.
+//! Request routing. A request goes to the node that owns its job. If there is none, this node handles it if it can, and
+//! otherwise forwards it to a node with a free slot and the required resources.
 //!
 //! A single daemon has no peers, so it handles every request itself. A forwarded request is never forwarded again.
 
@@ -83,7 +83,7 @@ impl JobRouter {
         }
     }
 
-    /// Handles a request for a new job here if this node can, and else on a peer.
+    /// Handles a request for a new job on this node if possible, and forwards it to another node otherwise.
     async fn route_new_job<Q: Serialize + Sync, A: DeserializeOwned>(
         &self,
         spec: &JobSpec,
@@ -120,8 +120,8 @@ impl JobRouter {
         }
     }
 
-    /// Tries `nodes` in order, skipping each that rejects the request for a reason specific to that node. If all do, an
-    /// error about capacity takes precedence over one about resources.
+    /// Tries `nodes` in order, skipping each that rejects the request for a reason specific to that node. If all reject it,
+    /// prefers to return an error about capacity over one about missing resources.
     async fn try_nodes<Q: Serialize + Sync, A: DeserializeOwned>(
         &self,
         nodes: Vec<NodeId>,

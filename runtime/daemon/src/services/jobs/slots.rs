@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anthill_contracts::id::TenantId;
 
-/// The number of jobs that a tenant may run for each slot that it leaves free.
+/// A tenant may run this many jobs for each job slot that remains free.
 const JOBS_PER_FREE_SLOT: usize = 8;
 
 /// The share of the slots that a job may use.
@@ -18,7 +18,7 @@ pub(super) enum JobSlotPool {
     All,
     /// Half of the slots, for the jobs that a single daemon resumes automatically. This leaves capacity for new jobs.
     Resumed,
-    /// A further eighth of the slots, for tenants without a running job, because the other slots may be
+    /// An additional eighth of the slots, reserved for tenants without a running job, because the other slots may be
     /// occupied for days.
     Spare,
 }
@@ -145,9 +145,8 @@ impl JobSlots {
     }
 }
 
-/// Whether a tenant with `jobs` jobs leaves enough free slots for others. However busy other tenants are, a tenant
-/// without a job gets a slot for its first. Fixed per-tenant shares are not used, because they would be idle most of
-/// the time.
+/// Whether a tenant with `jobs` jobs leaves enough free slots for others. A tenant's first job always passes this check.
+/// Fixed per-tenant shares are not used, because they would be idle most of the time.
 pub(super) const fn leaves_enough_free(jobs: usize, free: usize) -> bool {
     jobs <= 1 || jobs <= free.saturating_mul(JOBS_PER_FREE_SLOT)
 }

@@ -1,20 +1,20 @@
 //! Crash loop protection for a cluster: the rules for jobs that may be killing their nodes.
 //!
-//! A dead node cannot report the cause, so the death is counted against each of its jobs, and a job's
-//! progress clears the earlier deaths. After one death, all jobs resume at once. A job whose next node also
-//! dies before the job makes progress is a suspect. Each node runs at most one suspect, so a third death
-//! identifies the job. A small cluster has no node to spare for such a trial: it quarantines a sole suspect
-//! at once, and its last remaining node runs no suspects.
+//! A dead node cannot report the cause, so its death is counted against each job that it was running. When a job makes
+//! progress, the earlier deaths no longer count. After one death, all jobs resume at once. A job becomes a suspect if its
+//! next node also dies before the job makes progress. Each node runs at most one suspect, so a third death identifies the
+//! job. A small cluster cannot risk a node on such a trial. It quarantines a sole suspect at once, and its last remaining
+//! node runs no suspects.
 
 use anthill_contracts::ports::cluster::Assignment;
 
-/// The prefix of marker needs: artificial needs that only delay a suspect. No real resource has this prefix.
+/// The prefix of pseudo-resources, which a job suspected of crashes requires only to delay it. No real resource has it.
 const PREFIX: &str = "suspect:";
 
-/// The marker need of a job that waits for a node on which no other suspect runs.
+/// The pseudo-resource that makes a job wait for a node that runs no other job suspected of crashes.
 pub(super) const TRIAL: &str = "suspect:trial";
 
-/// The number of deaths after which a job is a suspect.
+/// The number of node deaths after which a job is suspected of causing them.
 pub(super) const SUSPECT_DEATHS: u32 = 2;
 
 /// Maximum number of nodes in a cluster that counts as small.
@@ -29,7 +29,7 @@ pub(super) const QUARANTINE_DETAIL: &str = "nodes died repeatedly while they ran
 pub(super) enum ClaimAction {
     /// Run it normally.
     Run,
-    /// Run it on a node without another suspect.
+    /// Run it on a node that runs no other job suspected of crashes.
     Trial,
     /// Pause it until a person resumes it.
     Quarantine,
@@ -57,14 +57,14 @@ impl ClaimClusterState {
         }
     }
 
-    /// Whether this node may run a suspect. The last survivor of a cluster may not.
+    /// Whether this node may run a job suspected of crashes. The last surviving node of a cluster may not.
     pub(super) const fn allows_trial(self) -> bool {
         self.nodes > 1 || self.nodes_max < SMALL_NODES
     }
 }
 
-/// Returns the node deaths that count against a job whose progress counter is `done`. Progress clears all but
-/// the latest death, which happened while the job was running.
+/// Returns the number of node deaths that count against a job whose progress counter is `done`. If the job has made
+/// progress, only the latest death counts, because that one happened while the job was running.
 pub(super) fn counted_deaths(row: &Assignment, done: u64) -> u32 {
     if done == row.progress {
         row.deaths
@@ -73,12 +73,12 @@ pub(super) fn counted_deaths(row: &Assignment, done: u64) -> u32 {
     }
 }
 
-/// Returns the marker need of the jobs that a single daemon resumes in this group.
+/// Returns the pseudo-resource that delays one group of jobs when a single daemon resumes them after crashes.
 pub(super) fn group_marker(number: usize) -> String {
     format!("{PREFIX}{number}")
 }
 
-/// Whether a need is a marker that only delays a suspect.
+/// Whether `need` is a pseudo-resource that only delays a job suspected of crashes.
 pub(super) fn is_marker(need: &str) -> bool {
     need.starts_with(PREFIX)
 }

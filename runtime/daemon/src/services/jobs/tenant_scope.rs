@@ -1,6 +1,6 @@
-//! Tenant isolation for job reads. The store is private to this module, so code that serves a caller can read a job
-//! only through a [`VisibleJob`], which only this module creates: a read that skips the tenant check does not compile.
-//! A job that the caller may not see is reported as missing.
+//! Tenant isolation for job reads. The store is private to this module, so code that serves a caller can read a job only
+//! through a [`VisibleJob`]. Only this module creates one, so a read that skips the tenant check does not compile. A job
+//! that the caller may not see is reported as missing.
 //!
 //! The store's ports are not keyed by tenant, because leads, the projector and the garbage collector read
 //! without a caller, and could pass any tenant.
@@ -89,7 +89,7 @@ impl TenantScope {
         &self.inner.leads
     }
 
-    /// Whether the caller may see a job. Only operators see shadows, and never in a list.
+    /// Whether the caller may see a job. A shadow job is visible only to operators, and is never listed.
     fn can_see(&self, job_id: JobId, tenant: &TenantId) -> bool {
         self.caller.sees(tenant) && (!job_id.is_shadow() || self.caller.role >= CallerRole::Operator)
     }

@@ -52,7 +52,7 @@ impl Journal {
         self.record(seq, call_id, "lookup");
     }
 
-    /// Adds a call of `refund` that ends in this state. One that is done has a step.
+    /// Adds a call to `refund` that ends in `state`. If that is `Done`, also records a step for the call.
     pub(crate) fn write(&mut self, state: CallState, arguments: &Value, result: &str) -> ToolCallId {
         let (seq, call_id) = self.next_call();
         let task_id = self.task_id;
@@ -154,7 +154,7 @@ pub(crate) async fn store_with(dir: &Path, journals: impl IntoIterator<Item = Jo
     Arc::new(store)
 }
 
-/// Returns the store as an admin of one tenant sees it.
+/// Returns a `TenantScope` over the store for an admin of one tenant.
 pub(super) fn wall_of(store: &Arc<dyn Store>, tenant: &str) -> TenantScope {
     let caller = Caller::owner().of_tenant(tenant.parse().expect("a tenant"));
     let leads = LeadProcess::External(Arc::new(|| false), boot::clock());

@@ -1,5 +1,5 @@
-//! Wake-up of open jobs: finds the jobs that should run again and makes them due, for the claim loop to run. This
-//! happens when a single daemon starts, a hold is released, or a provider is resumed.
+//! Finds the open jobs that should run again, and makes them available to the claim loop. This happens when a single daemon
+//! starts, a hold is lifted, or a provider is resumed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -100,7 +100,7 @@ pub(super) async fn find_open(
     find(store, &[JobStatus::Running, JobStatus::Paused], is_wanted).await
 }
 
-/// Makes due the jobs that were paused by a hold or an exhausted budget, unless they would only pause again.
+/// Lets the claim loop resume the jobs that a hold or an exhausted budget paused, unless they would only pause again.
 pub(super) async fn wake_held(inner: Arc<JobServiceInner>) {
     // Increment before reading the store. A job that pauses after the read is not woken here, but notices
     // that the counter has changed.
@@ -140,8 +140,8 @@ pub(super) async fn paused_by_provider(
     find(&*inner.store, &[JobStatus::Paused], is_its).await
 }
 
-/// Recomputes the wake times of jobs from their journals. Jobs that are still paused because of `provider` are requeued
-/// first. A job that another node owns is left to that node.
+/// Recomputes from their journals when these jobs should resume. Before that, requeues each job that is still paused because
+/// of `provider`. Skips the jobs that another node owns.
 pub(super) async fn wake(inner: &JobServiceInner, jobs: Vec<ResumableJob>, provider: Option<&str>) {
     let waking = stream::iter(jobs).for_each_concurrent(
         CONCURRENT_WAKES_MAX,

@@ -1,5 +1,5 @@
-//! The `job why` diagnosis: gathers facts about a job, here or on the node that runs it, from which [`reasons`] derives
-//! why it is not progressing.
+//! The `job why` diagnosis. This module gathers facts about a job, on this node or on the one that runs the job. [`reasons`]
+//! then derives from those facts why the job is not progressing.
 //!
 //! A job may have a hundred thousand tasks, so they are read only if relevant, page by page, and only a few are
 //! retained.

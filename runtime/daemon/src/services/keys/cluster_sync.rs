@@ -17,8 +17,8 @@ use crate::services::cluster::Cluster;
 /// The minimum interval between checks for new keys, which limits the queries that invalid keys can cause.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The name of the row that identifies the node that is creating the first admin's key. Key ids contain no space, so it
-/// cannot collide.
+/// The name of the lock row that a node holds while it creates the first admin key. The name cannot collide with a key id,
+/// because those contain no space.
 const CREATOR_ROW: &str = "first admin";
 
 /// The state of the checks for keys that this node has not cached yet. Concurrent requests share one check.

@@ -1,10 +1,9 @@
 //! Authentication by an identity provider's tokens, in addition to the daemon's API keys.
 //!
-//! The tenant and role come from signed claims, mapped by the current configuration. [`key_set`] decides
-//! which of a provider's keys are valid and when to fetch them, and [`token`] decides whom a token
-//! identifies. This module makes a request wait for a provider, for a few seconds at most. Accepted tokens
-//! are not cached: verification is cheap compared with a request, and without a cache each token expires on
-//! time.
+//! The tenant and role come from signed claims, mapped by the current configuration. [`key_set`] decides which of a
+//! provider's keys are valid and when to fetch them, and [`token`] decides whom a token identifies. If keys must be fetched,
+//! a request waits a few seconds at most. Accepted tokens are not cached, because verification is cheap compared with a
+//! request, and without a cache each token expires on time.
 
 mod claims;
 mod jwk;

@@ -1,9 +1,9 @@
 //! The [`KnowledgeControl`] implementation, which limits the changes that each caller may make.
 //!
-//! Tombstones and imported facts apply to every tenant of the node. A caller that is limited to one tenant
-//! may therefore revoke only signals that its tenant alone contributed, and may not import, because an export
-//! declares its own authors. Nor may it share signals publicly, because other tenants' agents would follow
-//! them using their own tools and documents.
+//! Revocations and imported facts apply to every tenant of the node. A caller that is limited to one tenant may therefore
+//! revoke only signals that no other tenant contributed. It may not import, because an export file can name any tenant as an
+//! author. Nor may it share signals publicly, because other tenants' agents would follow those signals with their own tools
+//! and documents.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -382,7 +382,7 @@ impl KnowledgeControl for CallerKnowledgeControl {
     }
 }
 
-/// Resolves a revocation target to the tenant's own signals, searching the whole knowledge base. Fails if the
+/// Resolves a revocation target to the signals of the caller's tenant. Searches all tenants' knowledge, and fails if the
 /// revocation would affect another tenant's signals.
 fn tenant_revocation(
     base: &mut KnowledgeBase,
@@ -452,7 +452,7 @@ fn tenant_revocation(
     })
 }
 
-/// Builds the revocation of everything from the node with this hexadecimal number, for one tenant or for all.
+/// Builds a revocation of all knowledge from one node, for one tenant or for all. `number` is the node's ID in hexadecimal.
 fn node_revocation(number: &str, tenant: Option<u128>) -> Result<Revocation, UserError> {
     let node = u64::from_str_radix(number, 16).map_err(|_| {
         let message = format!("invalid node number `{number}`: expected hexadecimal digits");

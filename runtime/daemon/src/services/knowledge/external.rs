@@ -31,8 +31,8 @@ pub(super) struct ExternalCalls<'a> {
 }
 
 impl ExternalCalls<'_> {
-    /// Recalls lessons for a task. `response` identifies an earlier response of the model endpoint, whose receipt is
-    /// reused if it has one.
+    /// Recalls lessons for a task. `response` identifies an earlier response of the model endpoint. If that response has a
+    /// receipt, the recall reuses it.
     pub(super) async fn recall(
         self,
         query: RecallQuery,
@@ -199,8 +199,8 @@ impl ExternalCalls<'_> {
         })
     }
 
-    /// Returns whether a report is a human verdict, which can overrule other evidence. A checker's key may
-    /// claim the weaker class `human`, but its report is not such a verdict.
+    /// Whether a report is a human verdict, which can overrule other evidence. A key with a stronger evidence class may also
+    /// label its report `human`, but that does not count as a human verdict.
     fn is_human_verdict(self, class: EvidenceClass) -> bool {
         class == EvidenceClass::Human && (self.caller.evidence == class || self.caller.is_owner)
     }
@@ -223,7 +223,7 @@ impl ExternalCalls<'_> {
         }
     }
 
-    /// Returns a report's evidence class. The owner may claim any class, because it could create a key of
+    /// Returns a report's evidence class. The data directory's owner may claim any class, because they could create a key of
     /// that class.
     fn evidence_class(self, report: &OutcomeReport) -> Result<EvidenceClass, UserError> {
         let Caller { name, evidence, .. } = self.caller;
@@ -239,8 +239,7 @@ impl ExternalCalls<'_> {
         Err(UserError::new(&codes::CALLER_REFUSED, message))
     }
 
-    /// Runs a call on the node that issued its receipt. In a cluster, this node handles it instead if the issuer does
-    /// not respond.
+    /// Runs a request on the node that issued `receipt`. In a cluster, this node handles it if that node does not respond.
     async fn call_issuer(
         self,
         receipt: ReceiptToken,

@@ -53,7 +53,8 @@ impl CallerKnowledgeReads {
         }
     }
 
-    /// Runs `read` on the caller's view, passing the number of the tenant for which the caller acts.
+    /// Runs `read` on a copy of the knowledge that the caller may see. Also passes it the numeric ID of the tenant that the
+    /// caller acts for.
     async fn with_view<T: Send + 'static>(
         &self,
         read: impl FnOnce(&mut KnowledgeView, u128) -> Result<T, UserError> + Send + 'static,
@@ -206,7 +207,7 @@ pub(super) fn not_found(signal: SignalId) -> UserError {
     UserError::new(&codes::SIGNAL_NOT_FOUND, format!("no such signal `{signal}`"))
 }
 
-/// Returns a signal's status as a guard on this node, or `None` if it is not an active guard.
+/// Returns how this node enforces a signal as a guard, or `None` if the signal is not an active guard.
 fn guard_status(view: &KnowledgeView, of: (u128, SignalId), mode_max: GuardMode) -> Option<GuardEnforcement> {
     let (tenant, signal) = of;
     let book = view.report.base.guards(tenant, mode_max, view.now);
@@ -253,9 +254,9 @@ fn drop_non_finite(stats: KnowledgeBaseStats) -> KnowledgeBaseStats {
     }
 }
 
-/// Returns the stamps of the facts in an export, which may be empty. The highest sequence number of each
-/// stream would not suffice: other nodes' facts arrive in any order, so a fact with a lower number may have
-/// arrived since the export.
+/// Returns the stream and sequence number of each fact in an export, which may be empty. The highest number of each stream
+/// would not suffice, because other nodes' facts arrive in any order, so a fact with a lower number may have arrived since
+/// the export.
 fn read_export_stamps(export: &[u8]) -> Result<BTreeSet<(OriginStream, u64)>, UserError> {
     if export.is_empty() {
         return Ok(BTreeSet::new());

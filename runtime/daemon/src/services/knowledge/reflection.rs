@@ -1,4 +1,4 @@
-//! Jobs in which a model writes lessons: reflection on outcomes, and consolidation.
+//! Jobs in which a model writes lessons, either by reflecting on an outcome or by merging near-duplicates (consolidation).
 //!
 //! They are ordinary jobs of the tenant, so its budgets, holds and allowed models apply. A job's parameters record
 //! where its lesson belongs, so the lesson is added even after a restart.
@@ -73,7 +73,7 @@ struct ReflectionState {
     /// Jobs that are not being watched yet.
     unwatched: Vec<JobId>,
     failures: VecDeque<(Digest, ReceiptId, ReflectionJobParams)>,
-    /// The groups that were submitted for consolidation. Some of them yield no lesson.
+    /// The groups of near-duplicate lessons that were already submitted for merging, even if the job produced no lesson.
     consolidated: BTreeSet<Vec<SignalId>>,
 }
 
@@ -84,13 +84,13 @@ struct ReflectionJobParams {
     task: String,
     tried: String,
     why: String,
-    /// The attempt that succeeded later.
+    /// The text of a later attempt at the same task that succeeded.
     success: String,
-    /// Whether `tried` is the record of a job's task, which may have succeeded.
+    /// Whether `tried` is the transcript of a job's task. Such a task may have succeeded.
     #[serde(default)]
     is_record: bool,
-    /// Either the lessons to consolidate, whose ids are in `parents`, or the lessons that the task was shown, whose ids
-    /// are in `shown`.
+    /// The texts of lessons. In a consolidation, these are the lessons to merge, whose ids are in `parents`. Otherwise they
+    /// are the lessons that the task was shown, whose ids are in `shown`.
     lessons: Vec<String>,
     parents: Vec<SignalId>,
     #[serde(default)]
@@ -122,8 +122,8 @@ impl ReflectionService {
         self.config.consolidate_every.duration()
     }
 
-    /// Starts a job for a failure that comes with details, or for a success at a task that failed before. Returns its
-    /// id and the receipts whose text it contains.
+    /// Starts a reflection job if `report` describes a failure, or a success at a task that failed before. Returns the job's
+    /// id, and the receipts of the reports that the job quotes.
     pub(super) async fn reflect(
         &self,
         task: RecalledTask,
@@ -183,8 +183,8 @@ impl ReflectionService {
             .map(|job_id| Some((job_id, receipts)))
     }
 
-    /// Adds the lessons that a run was shown, which the model may replace. Examples are not offered for replacement,
-    /// because they are not rules.
+    /// Adds to `params` the lessons that an agent was shown, so that the model can replace one. Examples are not offered for
+    /// replacement, because they are not rules.
     async fn add_shown_lessons(
         &self,
         params: &mut ReflectionJobParams,
@@ -199,8 +199,8 @@ impl ReflectionService {
         Ok(())
     }
 
-    /// Starts a consolidation job for each group that has not had one, within the per-round and hourly
-    /// limits.
+    /// Starts a job to merge each group of near-duplicate lessons that has not had one yet, within `ROUND_JOBS_MAX` and the
+    /// hourly limit.
     pub(super) async fn consolidate(
         &self,
         tenant: &TenantId,

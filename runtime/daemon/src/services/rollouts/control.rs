@@ -28,8 +28,8 @@ pub(crate) struct CallerRollouts {
 }
 
 impl Rollouts {
-    /// Returns a caller's handle for rollouts. It also wraps `bundles`, so that a rollback withdraws the version's
-    /// lessons.
+    /// Returns a caller's handle for rollouts. The handle also wraps `bundles`, so that rolling back a bundle withdraws the
+    /// lessons learned from the rolled-back version.
     pub(crate) fn for_caller(
         self: &Arc<Self>,
         caller: &Caller,
@@ -181,8 +181,8 @@ impl CallerRollouts {
         ))
     }
 
-    /// Returns the final state of a configured bundle's rollout after its last stage, once the operator has changed the
-    /// configuration.
+    /// Returns the final state of a configured bundle's rollout that has passed its last stage. Returns `None` until the
+    /// operator has promoted or removed the candidate in the configuration.
     fn final_state_from_config(&self, rollout: &Rollout) -> Option<(RolloutState, &'static str)> {
         let serve = self.rollouts.deps.serve.now();
         let path = |name: &str| serve.bundles.get(name).map(|entry| &entry.resolved);

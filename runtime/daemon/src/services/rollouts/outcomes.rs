@@ -86,7 +86,7 @@ impl Rollouts {
         }
     }
 
-    /// Counts a job that the candidate version rejected as one of the candidate's failures.
+    /// Records a failure for the candidate version, because it rejected this job.
     pub(in crate::services) async fn record_rejection(&self, job_id: JobId, trial: Trial) {
         if let Err(problem) = self
             .record_outcome(
@@ -146,8 +146,8 @@ impl Rollouts {
     }
 }
 
-/// Returns the trial for which a job counts. A draft whose writes were only recorded counts neither for nor against its
-/// version.
+/// Returns the rollout `Trial` that a job's outcome counts toward. Returns `None` for a draft that recorded writes without
+/// executing them, which counts neither for nor against its version.
 pub(super) fn counted_trial(job: &JobRow) -> Option<Trial> {
     job.provenance
         .as_ref()?

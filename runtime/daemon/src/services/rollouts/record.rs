@@ -1,4 +1,4 @@
-//! The stored state of a bundle: its latest rollout, that rollout's shadows, and the versions that were withdrawn.
+//! A bundle's stored rollout state: its latest rollout, that rollout's shadows, and the versions with withdrawn lessons.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, TenantId};
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::services::bundles::PushedBundleVersions;
 
-/// Maximum number of withdrawn versions that are remembered for nodes that are down.
+/// Maximum number of rolled-back versions that are remembered, so that a node that was down can withdraw their lessons.
 const WITHDRAWN_MAX: usize = 100;
 
 /// The bundle that a rollout applies to: one that a tenant has pushed, or one in the configuration.
@@ -48,8 +48,8 @@ pub(super) struct RolloutRecord {
     /// The addresses of the stable version and the candidate, if they were pushed.
     pub(super) addresses: Option<[Digest; 2]>,
     pub(super) samples: Vec<ShadowSample>,
-    /// Withdrawn versions, with the number of times that each was withdrawn. A version that is put back in use records
-    /// its lessons under a new key.
+    /// The versions whose lessons were withdrawn, each with the number of withdrawals. The number is part of the key under
+    /// which lessons are recorded, so a version that is put back in use gets a new key.
     pub(super) withdrawn: Vec<(Digest, u32)>,
 }
 
@@ -70,8 +70,8 @@ impl RolloutRecord {
         self.course.as_ref().filter(|course| course.rollout.is_active())
     }
 
-    /// Returns the candidate's identity: the address of a pushed one, or the rollout's id for a configured one, which
-    /// has no stable address.
+    /// Returns an ID for the candidate version. This is its content address if it was pushed. A configured candidate has no
+    /// stable address, so the rollout's id is used.
     pub(super) fn candidate(&self) -> Digest {
         let of_rollout = || {
             self.course

@@ -1,7 +1,7 @@
 //! The shadows of a rollout: their budget, and the report that pairs them with their live jobs.
 //!
-//! A shadow's maximum cost is reserved in the row before it starts, and replaced by its actual cost when the next
-//! shadow is reserved. The budget is therefore enforced across nodes and crashes.
+//! Before a shadow starts, its maximum cost is reserved in the bundle's rollout row. The actual cost replaces that amount
+//! when the next shadow is reserved. The budget is therefore enforced across nodes and crashes.
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;

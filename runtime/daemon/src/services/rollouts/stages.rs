@@ -1,5 +1,5 @@
-//! Completion of rollout stages: waits for a stage's open jobs, and finds the earlier jobs that are the
-//! baseline for the rollout's first tenants.
+//! Completes rollout stages by waiting for their open jobs. Also tallies the earlier jobs of the tenants that get the
+//! candidate first, as a baseline for comparison.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use super::outcomes::{counted_trial, has_outcome, mean_score};
 use super::record::{RolloutRecord, RolloutSubject};
 use super::{Rollouts, lock};
 
-/// The interval between checks of a full stage. A job that has just ended is counted in the meantime.
+/// How often to check a stage that has all the jobs it needs. The delay lets a job that has just ended be counted.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The maximum interval between checks of a stage that is not full.
@@ -24,8 +24,7 @@ const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// Maximum number of jobs that a stage waits for. The oldest are chosen.
 const AWAITED_MAX: usize = 1000;
 
-/// Maximum number of the first tenants' earlier jobs that are counted, and of each tenant's jobs that are searched for
-/// them.
+/// Maximum number of pre-rollout jobs that are counted for the baseline, and of jobs searched per tenant to find them.
 const EARLIER_MAX: usize = 200;
 const SEARCHED_MAX: usize = 2000;
 
@@ -103,8 +102,8 @@ impl Rollouts {
         closing.await
     }
 
-    /// Counts the awaited jobs that are overdue, or that have ended without being counted by their node.
-    /// Advances the rollout once none remain.
+    /// Adds to a stage's tally the awaited jobs that are overdue, or that ended without their node recording the outcome.
+    /// Advances the rollout once no awaited job remains.
     async fn conclude_stage(&self, subject: &RolloutSubject, closing: &StageWait) -> Result<(), UserError> {
         let is_overdue = self.deps.clock.now() >= closing.deadline;
         let mut ends = Vec::new();

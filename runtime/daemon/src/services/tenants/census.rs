@@ -1,8 +1,8 @@
 //! Per-tenant metrics: the states of each tenant's jobs, and the used share of its budgets.
 //!
-//! Everything is recomputed in each round. Counting is not incremental, because a job changes state in a
-//! dozen places, and a gauge that missed one would stay wrong until the process ends. Once seen, a tenant is
-//! reported forever, so that a tenant without jobs shows 0.
+//! Everything is recomputed at each update. Counting is not incremental, because a job changes state in a dozen places, and
+//! a gauge that missed one would stay wrong until the process ends. Once seen, a tenant is reported forever, so that a
+//! tenant without jobs shows 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -26,7 +26,7 @@ use super::activity::{self, ActivityByTenant};
 use anthill_supervisors::metrics::{self, OpenJobState};
 use anthill_supervisors::node::RunningJob;
 
-/// The interval between rounds.
+/// The interval at which the tenant metrics are recomputed.
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The interval between the cluster leader's store queries while no node has a job.
@@ -35,7 +35,7 @@ const IDLE_ROUND_INTERVAL: Duration = Duration::from_secs(10);
 /// The time without progress after which a job is stuck. The alert `AnthillJobStuck` uses the same value.
 const STUCK_AFTER: Duration = Duration::from_mins(30);
 
-/// Exports the metrics of all tenants in every round, including the tenants in `keys`. Never returns.
+/// Periodically exports the metrics of all tenants, including the tenants in `keys`. Never returns.
 pub(super) async fn run(
     service: TenantService,
     keys: watch::Receiver<BTreeSet<TenantId>>,
@@ -73,12 +73,12 @@ pub(super) async fn run(
     }
 }
 
-/// The data collected in one round.
+/// The data collected for one update of the tenant metrics.
 #[derive(Default)]
 struct CensusSample {
     /// The tenants to report even if they have no jobs.
     tenants: BTreeSet<TenantId>,
-    /// The time of the round.
+    /// The time at which the sample was taken.
     at: Timestamp,
     /// The jobs on this node.
     running_jobs: Vec<RunningJob>,
@@ -137,10 +137,10 @@ fn export_budget(tenant: &Arc<str>, used: [f64; 3]) {
     }
 }
 
-/// The metrics of all tenants, and the state that persists between rounds.
+/// The metrics of all tenants, and the state that persists between updates.
 #[derive(Default)]
 struct Census {
-    /// The statistics by metric label, which several tenants may share.
+    /// The statistics by tenant label. Several tenants may share one label.
     stats: BTreeMap<Arc<str>, TenantGauges>,
     /// The progress counter of each running job, and the time since which it has not changed.
     progress: BTreeMap<JobId, (u64, Duration)>,
@@ -168,7 +168,7 @@ struct TenantGauges {
 }
 
 impl Census {
-    /// Recomputes the statistics from one round's data.
+    /// Recomputes the statistics from one sample.
     fn update(&mut self, sample: &CensusSample, now: Duration) {
         for stats in self.stats.values_mut() {
             *stats = TenantGauges::default();

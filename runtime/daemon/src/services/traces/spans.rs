@@ -270,7 +270,7 @@ impl JobSpans {
         }
     }
 
-    /// Returns the span of a task's latest run.
+    /// Returns a task's current span. A task gets a new span each time that it is reopened.
     fn task_span(&self, task_id: TaskId) -> TraceParent {
         let times = self.job.tasks.get(&task_id).map_or(0, |task| task.base().times);
         self.trace.task(task_id, times)
@@ -566,7 +566,7 @@ fn usage_attributes(cost: Amount, [input, output]: [&str; 2]) -> impl Iterator<I
     counts.map(|(key, count)| int_attribute(key, count))
 }
 
-/// Returns the attributes for a model call's caching, and for the part of its cost that no provider counted.
+/// Returns the attributes for a model call's caching, and for the cost that was estimated because no usage was reported.
 fn billing_attributes(billing: Billing) -> impl Iterator<Item = KeyValue> {
     let counts = [
         ("gen_ai.usage.cache_read.input_tokens", billing.tokens_cached),

@@ -233,7 +233,7 @@ fn label_at(payload: &[u8], pointer: &str) -> Option<String> {
     }
 }
 
-/// Returns the event's type and its payload. GitHub sends JSON, or by default a form with one field.
+/// Returns the event's type and its payload. GitHub's body is either JSON or, by default, a form with a `payload` field.
 fn parse_event(form: SignatureForm, headers: &HeaderMap, body: &[u8]) -> (String, Vec<u8>) {
     if form == SignatureForm::Standard {
         let json: Value = serde_json::from_slice(body).unwrap_or_default();

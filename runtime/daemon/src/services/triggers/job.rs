@@ -28,8 +28,8 @@ pub(crate) fn check_files(serve: &ServeConfig) -> Result<(), UserError> {
     Ok(())
 }
 
-/// Returns the caller that submits a trigger's jobs. The operator wrote the job file, so it may name any path
-/// and any tenant.
+/// Returns the caller that submits a trigger's jobs. This caller may name any path and any tenant, because the operator
+/// wrote the job file.
 pub(super) fn caller(name: &str) -> Caller {
     Caller {
         name: format!("trigger {name}"),
@@ -63,8 +63,8 @@ fn read(file: &Path) -> Result<JobSpec, UserError> {
     Ok(spec)
 }
 
-/// Submits a job once per `occasion`, which is a scheduled time or a delivery. Returns `None` if a different job was
-/// already started for it, because the file or payload has changed since.
+/// Submits a job once per `occasion`, which identifies a scheduled time or a webhook delivery. Returns `None` if the
+/// occasion already has a different job, which happens if the job file or the payload has changed.
 pub(super) async fn submit(
     control: &dyn JobControl,
     spec: JobSpec,
@@ -80,7 +80,7 @@ pub(super) async fn submit(
     submitted
 }
 
-/// Returns a trigger's message for a scheduled time or a delivery, and its sender.
+/// Returns the conversation message that a trigger sends for a scheduled time or a webhook delivery, and its sender.
 pub(super) async fn message(
     trigger: &TriggerConfig,
     name: &str,

@@ -34,8 +34,8 @@ impl Timetable {
         self.schedule != schedule.text || schedule.after(self.until).is_some_and(|instant| instant <= now)
     }
 
-    /// Queues the next scheduled time if it has passed, and returns whether it was skipped instead. Several missed
-    /// times count as one.
+    /// If the next scheduled time has passed, queues or skips it. Returns `true` if it was skipped. Several missed times
+    /// count as one.
     pub(super) fn advance(
         &mut self,
         schedule: &CronSchedule,

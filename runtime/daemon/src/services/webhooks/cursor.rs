@@ -10,11 +10,11 @@ use std::time::Duration;
 use anthill_contracts::ports::clock::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// The position advances to a scan's start time only after scans have succeeded without interruption for this
-/// long.
+/// How far the cursor lags behind the scans. It advances to a scan's start time only after scans have succeeded without
+/// interruption for this long.
 const MARGIN: Duration = Duration::from_mins(1);
 
-/// Maximum number of listed messages, chosen to fit into a control row. Unlisted ones are sent again after a restart.
+/// Maximum number of entries in `WebhookCursor::handled`, so that it fits in a row. A restart resends any that were dropped.
 const HANDLED_MAX: usize = 1500;
 
 /// The stored position and state of an endpoint.
@@ -23,11 +23,11 @@ const HANDLED_MAX: usize = 1500;
 pub(super) struct WebhookCursor {
     /// Every event before this time was delivered or has a stored retry.
     pub(super) until: Timestamp,
-    /// The later events that were also handled, as their times and the hashes of their ids.
+    /// The events after `until` that were already handled. Each entry is the event's time and the hash of its id.
     pub(super) handled: VecDeque<(Timestamp, u64)>,
     /// The reason why the last delivery failed.
     pub(super) problem: Option<String>,
-    /// The hash of the URL that responded with 410.
+    /// The hash of the endpoint's URL, if that URL responded with 410 Gone.
     pub(super) gone: Option<u64>,
 }
 
@@ -64,8 +64,8 @@ impl ScanHistory {
         cursor.until = cursor.until.min(start.1);
     }
 
-    /// Records that the store was unavailable. This restarts the margin, so that writes delayed by the outage
-    /// have time to arrive.
+    /// Records that the store was unavailable. The cursor then waits for a full `MARGIN` again, so that writes delayed by
+    /// the outage have time to arrive.
     pub(super) fn record_interruption(&mut self) {
         self.0.clear();
     }

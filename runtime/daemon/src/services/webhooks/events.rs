@@ -72,10 +72,10 @@ pub(super) struct WebhookCandidate {
 
 /// A condition for sending a message, which can only be evaluated against the store.
 pub(super) enum WebhookCondition {
-    /// The call still waits for approval. The policy is evaluated again after an approval, and that is not a new
-    /// request.
+    /// Send only if the call still waits for approval. This is checked because the policy is evaluated again after an
+    /// approval, which must not look like a new request.
     Waiting(ToolCallId),
-    /// The pause in frame `seq` is not a retry that hit the same blocker as the previous pause.
+    /// Send unless the pause in frame `seq` follows a retry that hit the same blocker as the job's previous pause.
     NewBlocker { seq: u64, obstacle: Box<Blocker> },
 }
 
@@ -124,8 +124,8 @@ pub(super) fn frame_candidates(job: &JobRow, frame: &Frame, url: Option<&str>) -
     notices
 }
 
-/// Returns the message for a write in doubt. It is built from the ledger, because ending a task puts a write in doubt
-/// without an event.
+/// Returns the message for a write in doubt. It is built from the effect ledger, because ending a task can leave a write in
+/// doubt without journaling an event for that write.
 pub(super) fn in_doubt_candidate(job: &JobRow, call: &CallRow, url: Option<&str>) -> WebhookCandidate {
     let id = format!("msg_{}_{}", call.call_id, call.sends);
     let data = json!({ "call_id": call.call_id });

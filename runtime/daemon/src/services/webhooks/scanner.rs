@@ -1,7 +1,7 @@
 //! The scanner that finds webhook messages in the journals that have grown.
 //!
-//! One scan serves all endpoints, and reads a job only if it has new frames. It never waits for a sender: a
-//! sender that falls behind the feed runs its own scan from its cursor.
+//! One scan serves all endpoints, and reads a job only if the job has new frames. The scan never waits for an endpoint's
+//! sender. A sender that falls too far behind runs its own scan from its cursor.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use super::events::{self, WebhookCandidate, WebhookCondition, WebhookMessage};
 /// The minimum pause between two scans.
 pub(super) const PAUSE_MIN: Duration = Duration::from_millis(500);
 
-/// The pause as a multiple of the time spent searching for changed jobs, which limits the scan's CPU share.
+/// The pause between scans, as a multiple of the time spent searching for changed jobs. This limits the scanner's CPU use.
 const PAUSE_FACTOR: u32 = 50;
 
 /// The maximum pause between two scans.
@@ -36,10 +36,10 @@ const SEARCH_TIME_MAX: Duration = Duration::from_secs(10);
 /// Number of frames in one read.
 const READ_FRAMES: u64 = 256;
 
-/// Number of frames before a pause that are searched for the previous pause.
+/// When a job pauses, this many of its preceding frames are searched for an earlier pause.
 const RETRY_FRAMES: u64 = 64;
 
-/// Number of items by which a sender may lag behind the scan.
+/// The capacity of the `ScanFeed` channel, which is how many items an endpoint's sender may lag behind.
 const FEED_ITEMS: usize = 4096;
 
 /// The position that a completed scan has reached.

@@ -35,7 +35,7 @@ use crate::services::signing::WebhookSecrets;
 
 const SPACE: ControlSpace = ControlSpace::Webhooks;
 
-/// The maximum time by which a cursor may advance without being saved, if nothing else has changed, in milliseconds.
+/// How far a cursor may advance, in milliseconds, before it is saved even though nothing else has changed.
 const UNSAVED_MS_MAX: u64 = 60_000;
 
 /// Replaces [`UNSAVED_MS_MAX`] if no journal has grown since the saved position.
@@ -46,7 +46,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of requests in flight.
 const BATCH: usize = 16;
 
-/// Maximum number of retries between two scans.
+/// Maximum number of failed deliveries that are retried after each scan.
 const RETRIES_MAX: usize = 256;
 
 /// The maximum delay between two attempts, in seconds.
@@ -135,7 +135,7 @@ struct EndpointSender<'a> {
     batch: Vec<WebhookMessage>,
     /// The earliest time at which a retry may be due; `None` if there are no retries.
     retry_at: Option<Timestamp>,
-    /// A connection failure in this round. Further messages are stored for a retry without an attempt.
+    /// A connection failure since the last scan. While it is set, messages are not sent but stored for a later retry.
     outage: Option<DeliveryFailure>,
 }
 
@@ -257,7 +257,7 @@ impl EndpointSender<'_> {
         self.save().await
     }
 
-    /// Scans from the cursor to replace the missed part of the feed.
+    /// Runs a separate scan from this endpoint's cursor, to recover the messages that it missed from the shared scan.
     async fn catch_up(&mut self) -> Result<ScanProgress, StoreError> {
         self.items = self.feed.items.subscribe();
         self.batch.clear();

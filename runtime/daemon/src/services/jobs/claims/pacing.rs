@@ -6,8 +6,8 @@ use std::time::Duration;
 use anthill_contracts::id::NodeId;
 use anthill_contracts::ports::clock::Timestamp;
 
-/// The initial period in which a node claims only its share of the due jobs. Every other node polls at least once in
-/// that time.
+/// For this long after jobs become due, a node claims only its fair share of them. The period is long enough for every other
+/// node to poll at least once.
 const SHARING_PERIOD: Duration = Duration::from_millis(500);
 
 /// The period in which a node claims after every poll. Jobs that are still due afterwards are waiting for a slot or for
@@ -69,13 +69,13 @@ impl ClaimPacer {
     }
 }
 
-/// Returns the number of jobs that brings a node with `own` jobs to the average of `all` running or due jobs over
-/// `nodes`.
+/// Returns how many jobs a node must claim to reach the cluster's average load. `own` is the node's number of jobs, and
+/// `all` is the number of running or due jobs in the whole cluster.
 pub(super) fn fair_share(own: usize, all: usize, nodes: usize) -> usize {
     all.div_ceil(nodes.max(1)).saturating_sub(own)
 }
 
-/// Returns the hours since the Unix epoch. Every tenant budget period ends on the hour.
+/// Returns the hours since the Unix epoch. Hours are precise enough because every tenant budget period ends on the hour.
 pub(super) const fn hours_since_epoch(now: Timestamp) -> u64 {
     now.0 / HOUR_MS
 }

@@ -19,7 +19,7 @@ use crate::services::jobs::suspects::{self, ClaimAction, ClaimClusterState, TRIA
 use crate::services::jobs::wakeup::job_progress;
 use crate::services::jobs::{JobPermit, JobServiceInner};
 
-/// The maximum time for which a suspect without progress blocks the next one.
+/// The longest time that a job suspected of crashing nodes may hold the trial slot without making progress.
 const TRIAL_MAX: Duration = Duration::from_secs(30);
 
 /// The interval between checks of a suspect's progress.
@@ -28,10 +28,10 @@ const TRIAL_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A job that this node has claimed.
 pub(super) struct ClaimedJob {
     pub(super) shared: Arc<JobServiceInner>,
-    /// The job's slot, or `None` if a caller took the last one during the claim.
+    /// The job's slot, or `None` if an API request took the last free slot while the job was being claimed.
     pub(super) slot: Option<JobSlot>,
     pub(super) cluster_state: ClaimClusterState,
-    /// The node's slot for a suspect.
+    /// The node's single slot for running a job that is suspected of crashing nodes.
     pub(super) trial_slot: Arc<Semaphore>,
 }
 
@@ -39,12 +39,12 @@ pub(super) struct ClaimedJob {
 struct ResumedRun {
     run: JobRun,
     permit: JobPermit,
-    /// For a suspect, the trial slot and the job's progress when it took that slot.
+    /// Set if the job is suspected of crashing nodes: the trial slot, and the job's progress counter when it took the slot.
     trial: Option<(OwnedSemaphorePermit, u64)>,
 }
 
 impl ClaimedJob {
-    /// Runs the job if it should run here, and releases it in any case.
+    /// Runs the job if it should run on this node. Whether or not it ran, the node then gives up its ownership of the job.
     pub(super) async fn resume(self, job_id: JobId, tenant: TenantId) {
         let shared = Arc::clone(&self.shared);
         let turn = shared.lock_job(job_id).await;
@@ -137,7 +137,7 @@ impl ClaimedJob {
     }
 }
 
-/// Holds the trial slot until the suspect makes progress or stops, for at most [`TRIAL_MAX`].
+/// Holds the trial slot until the job suspected of crashes makes progress or stops, for at most [`TRIAL_MAX`].
 async fn hold_trial_slot(inner: &JobServiceInner, job_id: JobId, trial: Option<(OwnedSemaphorePermit, u64)>) {
     let Some((slot, before)) = trial else { return };
     let clearing = async {

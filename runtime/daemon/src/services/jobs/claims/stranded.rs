@@ -1,5 +1,5 @@
-//! Detection of stranded jobs, which need resources that no node has. The leader pauses them, which notifies
-//! people, but they stay due.
+//! Detection of stranded jobs, which need resources that no node has. The cluster's leader pauses them so that people are
+//! notified. They remain claimable by a node that gains the resources.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::services::jobs::{JobServiceInner, STRANDED, peers, suspects};
 /// restart causes no notification.
 const GRACE_LEASES: u32 = 4;
 
-/// The sets of needs that no node meets, each with the time at which its jobs are next paused.
+/// The sets of required resources that no node has, each with the time at which the jobs that need it are next paused.
 type Deadlines = BTreeMap<Resources, Duration>;
 
 /// Checks for stranded jobs once per lease period, until the node stops.
@@ -73,7 +73,8 @@ async fn check_round(
     Ok(deadlines)
 }
 
-/// Returns the sets of needs that no node meets. Cards list no paths, so the nodes that might have one are queried.
+/// Returns the resource sets that no node can provide. A `NodeCard` does not list local paths, so the nodes that might have
+/// a required path are queried.
 async fn unmet_by_all_nodes<'a>(
     inner: &JobServiceInner,
     sets: impl Iterator<Item = &'a Resources>,
@@ -113,7 +114,7 @@ fn without_markers(needs: &Resources) -> Resources {
         .collect()
 }
 
-/// Whether a job needs something that neither this node nor any card offers. Always false while this node drains.
+/// Whether no node that accepts jobs is known to have all of `needs`. Always false while this node drains.
 async fn lacks_resources(inner: &JobServiceInner, needs: &Resources) -> Result<bool, UserError> {
     Ok(!inner.slots.is_closed()
         && !inner

@@ -27,7 +27,7 @@ pub(super) type ComparisonSummary = BTreeMap<(ComparisonAspect, Option<String>),
 /// Folds a job's events into the data that a comparison needs.
 pub(super) struct ComparisonSummaryBuilder {
     state: JobState,
-    /// The models that responded, by role, if they were not chosen from a list.
+    /// The models that responded for each role, except those that were selected for a task from a list of candidates.
     unrouted_models: BTreeMap<String, BTreeSet<String>>,
     /// The lessons that agents were shown, by role.
     lessons: BTreeMap<String, BTreeMap<SignalId, String>>,

@@ -20,7 +20,7 @@ const PAGE_ROWS: usize = 10_000;
 /// A job's calls that wait for approval or are in doubt.
 #[derive(Debug, Default)]
 pub(super) struct OpenCallReasons {
-    /// One reason for each of the first calls, and one for the rest in each state.
+    /// One reason for each of the first few calls in each state, plus one that summarizes the remaining calls in that state.
     pub(super) reasons: Vec<Reason>,
     /// The tasks that these calls belong to.
     pub(super) tasks: BTreeSet<TaskId>,

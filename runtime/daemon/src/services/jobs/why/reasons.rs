@@ -67,13 +67,13 @@ pub(super) enum StartBlocker {
     TenantLimit(usize),
     /// The daemon is resuming other jobs first.
     NodeBusy,
-    /// The daemon crashed repeatedly, and must stay up for a while without this job.
+    /// The job is suspected of crashing the daemon, so it waits until the daemon has stayed up for a while without it.
     Suspected,
     /// No node of the cluster has claimed the job yet.
     Unclaimed,
     /// No node has these resources, which are formatted for display.
     MissingResources(String),
-    /// The job waits for a node that runs no other suspect.
+    /// The job is suspected of crashing nodes, and waits for a node that runs no other such job.
     Trial,
     /// The job's owner does not respond.
     OwnerUnresponsive,
@@ -396,8 +396,8 @@ impl WhyFacts {
         }
     }
 
-    /// Explains the blocker of a job that a daemon resumes automatically. Returns `None` for a hold that was already
-    /// reported.
+    /// Explains what blocks a job that a daemon will resume automatically. Returns `None` if the cause is a hold that was
+    /// already reported.
     fn blocker_reason(&self) -> Option<Reason> {
         let now = self.gate_status.as_ref();
         let is_gone = match self.job.obstacle.as_deref() {

@@ -15,7 +15,7 @@ use super::rejection::{TokenRejection, TokenRejectionKind};
 use crate::config::OidcConfig;
 use crate::display;
 
-/// Maximum length of a subject that is displayed unchanged. A hash is longer, so it cannot equal such a subject.
+/// Maximum length of a token's `sub` claim that is shown verbatim. Others become a hash, which is longer and cannot collide.
 const SUBJECT_CHARS_MAX: usize = 64;
 
 /// Maximum number of characters of a claim's value in a name or an error.
@@ -36,7 +36,7 @@ const NAME_CLAIMS: [&str; 5] = [
 /// The claims that state whether `email` is verified.
 pub(super) const VERIFICATION_FLAGS: [&str; 2] = ["email_verified", "xms_edov"];
 
-/// Rejects a token that was issued for another application. Amazon Cognito's access tokens name it in `client_id`.
+/// Rejects a token that was issued for another application. Without `aud`, checks `client_id`, which Amazon Cognito uses.
 pub(super) fn check_audience(claims: &Value, config: &OidcConfig) -> Result<(), TokenRejection> {
     let mut present = ["aud", "client_id"]
         .into_iter()
@@ -49,8 +49,8 @@ pub(super) fn check_audience(claims: &Value, config: &OidcConfig) -> Result<(), 
     Err(TokenRejectionKind::Audience.with_detail(describe(claims, name)))
 }
 
-/// Whether a token lacks a role or tenant claim that `userinfo` may supply. A claim omitted for having too
-/// many values does not count, because Entra's `userinfo` has no groups.
+/// Whether a token lacks a role or tenant claim that the `userinfo` endpoint may supply. A claim that the provider omitted
+/// because it has too many values is not counted as missing, since Entra's `userinfo` returns no groups either.
 pub(super) fn needs_userinfo(claims: &Value, config: &OidcConfig) -> bool {
     let mut needed = [&config.role_claim].into_iter().chain(&config.tenant_claim);
     needed.any(|name| find_claim(claims, name).is_none_or(Value::is_null) && !has_overage(claims, name))
@@ -150,7 +150,7 @@ fn resolve_tenant(claims: &Value, config: &OidcConfig, role: CallerRole) -> Resu
     }
 }
 
-/// Returns the tenants that a value maps to: its exact entry, or else the entries for its email domain.
+/// Returns the tenants for a tenant claim's value. Uses the entry for that exact value, and falls back to its email domain.
 fn mapped_tenants<'a>(value: &str, config: &'a OidcConfig) -> Vec<&'a TenantId> {
     if let Some(tenant) = config.tenants.get(value) {
         return vec![tenant];
@@ -161,7 +161,7 @@ fn mapped_tenants<'a>(value: &str, config: &'a OidcConfig) -> Vec<&'a TenantId> 
     of_domain.map(|(_, tenant)| tenant).collect()
 }
 
-/// Returns the name that is shown after the subject, if it adds anything.
+/// Returns the user's display name, which is shown after the token's `sub` claim. Returns `None` if it would add nothing.
 fn display_name(claims: &Value, subject: &str, config: &OidcConfig) -> Option<String> {
     let text = |claim: &str| {
         let text = find_claim(claims, claim)?.as_str()?.trim();
@@ -178,8 +178,8 @@ fn display_name(claims: &Value, subject: &str, config: &OidcConfig) -> Option<St
         .map(|name| printable(&name.replace(['(', ')'], "")))
 }
 
-/// Whether the provider marks a claim as unverified, either directly or because it repeats an unverified email address.
-/// Entra's flag is `xms_edov`.
+/// Whether the provider marks a claim as unverified. This includes a claim whose value equals an unverified `email` claim.
+/// Entra reports email verification in `xms_edov`.
 fn is_unverified(claims: &Value, claim: &str) -> bool {
     let is_denied = |name: &str| flag(claims, name) == Some(false);
     let is_address = find_claim(claims, claim).is_some_and(|value| *value == claims["email"])
@@ -277,7 +277,7 @@ fn printable(text: &str) -> String {
     display::shorten(&display::sanitize_line(text), SHOWN_CHARS_MAX)
 }
 
-/// Returns a subject as it appears in lists, logs and journals: itself if it is short and plain, else its hash.
+/// Formats a token's `sub` claim for lists, logs and journals. It is hashed if it is long or has unusual characters.
 fn display_subject(subject: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"@._-+=:|/".contains(&byte);
     if (1..=SUBJECT_CHARS_MAX).contains(&subject.len()) && subject.bytes().all(is_plain) {

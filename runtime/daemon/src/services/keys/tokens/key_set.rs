@@ -58,7 +58,7 @@ impl KeySet {
         self.attempted_at.is_some()
     }
 
-    /// Returns the delay before the next fetch if no caller needs a new key. It is added to the minimum interval.
+    /// Returns the delay before the next routine fetch, in addition to the minimum interval between fetches.
     pub(super) const fn refresh_delay(&self) -> Duration {
         match self.last_error {
             Some(_) => FETCH_INTERVAL_MIN,

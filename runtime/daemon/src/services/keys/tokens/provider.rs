@@ -1,7 +1,7 @@
 //! The background task that fetches one identity provider's keys.
 //!
-//! The task belongs to the provider and not to a request; otherwise a caller that disconnects would cancel a fetch that
-//! others are waiting for. It fetches at most once every 5 seconds, however many tokens name unknown keys.
+//! The fetch runs in a task of its own, so that a caller that disconnects does not cancel a fetch that others are waiting
+//! for. The task fetches at most once every 5 seconds, however many tokens name unknown keys.
 
 use std::sync::Arc;
 use std::time::Duration;

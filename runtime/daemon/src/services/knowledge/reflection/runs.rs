@@ -1,4 +1,4 @@
-//! Reflection on the checked tasks of jobs. It reads their journals after they have ended, so it cannot affect them.
+//! Reflection on the checked tasks of jobs. A task cannot be affected, because its record is read only after it has ended.
 
 use anthill_api::transcript::StepReader;
 use anthill_contracts::fault::UserError;
@@ -17,7 +17,7 @@ use super::{HOUR_MS, ReflectionJobParams, ReflectionService, SUCCESS_MIN, submit
 use crate::services::gc::links::ProvenanceLink;
 
 impl ReflectionService {
-    /// Starts reflection jobs for runs as they end. Runs for as long as it is polled.
+    /// Starts reflection jobs for agent runs as they end. The future runs until it is dropped.
     pub(in crate::services::knowledge) async fn reflect_on_runs(&self, control: Option<&dyn ControlStore>) {
         let mut runs = self.knowledge.subscribe_ended_runs();
         loop {
@@ -89,8 +89,8 @@ impl ReflectionService {
         Ok(())
     }
 
-    /// Whether the hourly limit allows a reflection job for a run. Failed runs may use up to half of the
-    /// limit, and successful runs up to a quarter; the rest is reserved for other callers.
+    /// Whether the hourly limit allows a reflection job for an agent run. Failed runs may use up to half of the limit, and
+    /// successful runs up to a quarter; the rest is reserved for other callers.
     fn has_capacity(&self, tenant: &TenantId, has_failed: bool) -> bool {
         let now = self.clock.now().0;
         let state = self.state();

@@ -3,8 +3,7 @@
 use anthill_contracts::knowledge::signal::Polarity;
 use anthill_signals::choice::sanitize;
 
-/// The sizes in bytes of the parts of a long text that a prompt includes: its start, the errors in its middle, and its
-/// end.
+/// How many bytes of a long text a prompt includes from its start, from the errors in its middle, and from its end.
 const START_BYTES: usize = 2000;
 const ERRORS_BYTES: usize = 2000;
 const END_BYTES: usize = 4000;
