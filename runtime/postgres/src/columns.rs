@@ -48,7 +48,7 @@ pub(crate) fn job_ids(row: &Row, column: usize) -> Result<Vec<JobId>, StoreError
     ids.map(|bytes| to_array(bytes).map(JobId::from_bytes)).collect()
 }
 
-/// Reads an epoch, a frame number and a hash from the first three columns.
+/// Reads an epoch, a frame's sequence number and a hash from the first three columns.
 pub(crate) fn read_head(row: &Row) -> Result<JournalHead, StoreError> {
     Ok(JournalHead {
         epoch: read_u64(row, 0),
@@ -57,7 +57,6 @@ pub(crate) fn read_head(row: &Row) -> Result<JournalHead, StoreError> {
     })
 }
 
-/// Converts a job's id to a parameter.
 pub(crate) fn job_id_param(job_id: &JobId) -> &[u8] {
     job_id.as_bytes()
 }

@@ -44,7 +44,7 @@ const SETTLED_MAX: usize = 256;
 /// The control store of a cluster.
 pub struct PgControl {
     db: Database,
-    /// Held during a write to the audit log, so that the writers of one node do not invalidate each other's reads.
+    /// Held during a write to the audit log, so that concurrent writers on one node do not force each other to retry.
     audit_lock: Mutex<()>,
     /// The ids of finished writes that were sent only once. No retry of them can arrive, so they can be
     /// deleted from `anthill.control_writes` early. Other ids expire after a day.
@@ -104,7 +104,7 @@ impl RowChange {
 }
 
 impl PgControl {
-    /// Creates the store. Its calls wait through an outage if `db` is a patient handle.
+    /// Creates the store. Its calls wait out a database outage if `db` came from `Database::patient`.
     pub fn new(db: Database) -> Self {
         Self {
             db,

@@ -21,9 +21,8 @@ mod rows;
 
 use rows::{card_text, encode_resources, node_id_param, read_assignment};
 
-/// Updates the assignments of the jobs that a node owns. Listed jobs with other owners are locked too, so
-/// that a retry waits for replication as the first attempt did. The row of a rejected submission, which has
-/// no journal, is deleted.
+/// Updates the assignments of the jobs that a node owns. It also locks listed jobs that have other owners, so that a retry
+/// waits for replication as the first attempt did. It deletes the row of a rejected submission, which has no journal.
 const ASSIGN: &str = "
     WITH held AS MATERIALIZED (
         SELECT job_id, owner, epoch FROM anthill.jobs WHERE job_id = ANY ($2) AND anthill.limit_lock_waits('5s')
@@ -57,7 +56,7 @@ pub struct PgCoordinator {
 }
 
 impl PgCoordinator {
-    /// Creates a coordinator whose calls wait through an outage if `database` is a patient handle. Polls are
+    /// Creates a coordinator. Its calls wait out a database outage if `database` came from `Database::patient`. Polls are
     /// never retried.
     pub fn new(database: &Database) -> Self {
         Self {
@@ -67,7 +66,7 @@ impl PgCoordinator {
         }
     }
 
-    /// Returns the same coordinator on another handle to its database.
+    /// Returns a copy of this coordinator that uses another handle to the same database.
     #[must_use]
     pub fn with_database(&self, database: &Database) -> Self {
         Self {
@@ -76,7 +75,7 @@ impl PgCoordinator {
         }
     }
 
-    /// Runs a statement that changes one row if its node is still live, and returns `LeaseLost` if it changed none.
+    /// Runs a statement that changes one row only if the calling node is still live. Returns `LeaseLost` if no row changed.
     async fn execute_if_live(&self, sql: &str, parameters: &[&dyn Parameter]) -> Result<(), StoreError> {
         match self.database.execute(sql, parameters).await? {
             0 => Err(StoreError::LeaseLost),

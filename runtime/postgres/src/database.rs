@@ -33,14 +33,14 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout of opening a connection, over all hosts of the URL.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// The time for which a prompt (non-patient) handle retries before it reports an outage.
+/// How long a handle retries before it reports an outage, unless it came from `Database::patient`.
 const PROMPT_RETRY_WINDOW: Duration = Duration::from_secs(2);
 
 /// The initial and the maximum delay between attempts.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(300));
 
-/// The idle timeout makes the server end the transaction of a frozen node, whose locks would otherwise block the
-/// takeover of its jobs.
+/// Starts a transaction with an idle timeout. The timeout makes the server end a frozen node's transaction, whose locks
+/// would otherwise block the takeover of that node's jobs.
 const BEGIN: &str =
     "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = 3000";
 
@@ -90,7 +90,7 @@ impl DatabaseInner {
 }
 
 impl Database {
-    /// Returns a prompt handle without connecting.
+    /// Returns a handle that reports an outage after a short retry window. Does not connect.
     pub fn new(url: &DatabaseUrl) -> Result<Self, StoreError> {
         let server = DatabaseInner {
             url: url.clone(),
@@ -107,7 +107,7 @@ impl Database {
         })
     }
 
-    /// Returns a patient handle on the same pool.
+    /// Returns a handle on the same pool whose calls wait until an outage ends.
     #[must_use]
     pub fn patient(&self) -> Self {
         Self {
@@ -130,7 +130,7 @@ impl Database {
         self.server.is_down.load(Ordering::Relaxed)
     }
 
-    /// Makes this handle and its clones prompt, so that their calls stop waiting for an outage to end.
+    /// Makes the calls of this handle and its clones stop waiting for an outage to end.
     pub fn make_prompt(&self) {
         self.is_patient.store(false, Ordering::Relaxed);
     }

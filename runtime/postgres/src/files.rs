@@ -76,7 +76,7 @@ impl PgFiles {
         }
     }
 
-    /// Returns the same store on another handle to its database, such as a patient one.
+    /// Returns a copy of this store that uses another handle to the same database, such as one that waits out outages.
     #[must_use]
     pub fn with_database(&self, database: Database) -> Self {
         Self {
@@ -85,7 +85,7 @@ impl PgFiles {
         }
     }
 
-    /// Copies the items of a data directory that the database lacks, reads all of them back, and returns their number.
+    /// Copies the items of a data directory that the database lacks, and reads all items back. Returns the item count.
     pub async fn import(database: Database, source: DirectoryFiles) -> Result<u64, StoreError> {
         let files = Self::new(database, source);
         let mut count = 0;

@@ -51,7 +51,7 @@ pub async fn start(database: &Database, origin: &str) -> Result<(), StoreError> 
     database.execute(sql, &[&origin]).await.map(drop)
 }
 
-/// Makes an imported job due. The node that claims it computes its required resources and its real wake time.
+/// Makes an imported job due immediately. The node that claims the job computes its required resources and real wake time.
 pub async fn make_due(database: &Database, job: &JobRow) -> Result<(), StoreError> {
     let sql = "UPDATE anthill.jobs SET tenant = $2, wake_at = 0 WHERE job_id = $1 AND owner IS NULL";
     let job_id = job.job_id.as_bytes().to_vec();

@@ -1,4 +1,4 @@
-//! Schema migrations, and the active format: the newest one that the nodes of a cluster may write.
+//! Schema migrations, and the active format, which is the newest event format that the nodes of a cluster may write.
 
 use std::ops::RangeInclusive;
 
@@ -47,7 +47,7 @@ const VERSION_MIN: i32 = 150_000;
 const LOCK: &str = "SELECT pg_advisory_xact_lock(x'616e7468696c6c'::bigint)";
 
 impl Database {
-    /// Connects, creates or migrates the schema, and returns a prompt handle.
+    /// Connects, and creates or migrates the schema. The returned handle reports an outage instead of waiting for it to end.
     pub async fn connect(url: &DatabaseUrl) -> Result<Self, StoreError> {
         let database = Self::new(url)?;
         database.migrate().await?;
@@ -97,9 +97,8 @@ impl Database {
         }))
     }
 
-    /// Migrates a database that was restored from a backup, and raises its format to at least `format`. Any
-    /// nodes in its tables must be stale entries from the backup, so this fails if one of them still renews
-    /// its lease.
+    /// Migrates a database that was restored from a backup, and raises its format to at least `format`. Fails if a node
+    /// listed in its tables still renews its lease, because all such nodes should be stale entries from the backup.
     pub async fn prepare_restored(&self, format: u8) -> Result<(), StoreError> {
         if read_formats(&mut self.connection().await?).await?.is_empty() {
             return Err(unusable(
@@ -129,8 +128,8 @@ impl Database {
             .map(drop)
     }
 
-    /// Makes the newest of `formats` the active format, unless one of them is already active. If live nodes cannot read
-    /// it, this changes nothing and returns their names. Fails if the active format is newer.
+    /// Makes the newest of `formats` the active format, unless one of them is already active. If some live nodes cannot read
+    /// that format, changes nothing and returns their names. Fails if the active format is newer than all of `formats`.
     ///
     /// The calling node must already have joined. An older node that starts concurrently is then either among
     /// the returned names or rejected when it starts.

@@ -64,7 +64,7 @@ pub struct PgStore {
 }
 
 struct PgStoreInner {
-    /// The patient database handles: one for callers, and the writer's.
+    /// The database handles that wait out an outage: one for callers, and one for the writer.
     patient: [Database; 2],
     clock: Arc<dyn Clock>,
     /// The id that marks the frames written by this node. It stays the same across restarts.
@@ -78,7 +78,7 @@ struct PgStoreInner {
 }
 
 impl PgStore {
-    /// Starts the writer and the projector of the node with this name, on the current runtime. `db` must be a prompt handle.
+    /// Starts this node's writer and projector on the current runtime. `db` must not come from `Database::patient`.
     pub fn open(db: &Database, clock: Arc<dyn Clock>, node_name: &str) -> Self {
         let digest = Digest::of(node_name.as_bytes());
         let author = i64::from_le_bytes(std::array::from_fn(|index| digest.as_bytes()[index]));
@@ -113,7 +113,7 @@ impl PgStore {
         }
     }
 
-    /// Returns a handle whose calls wait through an outage, until the store is closed.
+    /// Returns a handle whose calls wait out a database outage, unless the store is closed first.
     #[must_use]
     pub fn patient(&self) -> Self {
         Self {

@@ -1,9 +1,9 @@
 //! The tunable parameters of learning, which a node's configuration or an experiment may change. Other constants are
 //! defined next to their rule.
 //!
-//! The drift detection parameters (`drift_*`, `alarm_z`, `turn_z`, `sibling_keep`) were tuned with
-//! `anthill-lab --experiment drift`. Lower thresholds lose fewer rounds after a change, but raise more false alarms
-//! while nothing changes.
+//! The drift detection parameters (`drift_*`, `alarm_z`, `turn_z`, `sibling_keep`) were tuned by running the experiment
+//! `anthill-lab --experiment drift`. Lower thresholds react sooner to a change, but raise more false alarms while nothing
+//! changes.
 
 /// The tunable parameters. Two nodes derive the same beliefs from the same facts only if they use the same
 /// parameters.
@@ -21,14 +21,14 @@ pub struct Params {
     pub noise_var: f64,
     /// Weight of each run when actions are sampled. A weight of 1 is plain Thompson sampling.
     pub draw_runs_weight: f64,
-    /// Number of runs that each other origin of a scope is assumed to have in flight or not yet replicated, when
-    /// actions are sampled.
+    /// When actions are sampled, each other origin in the scope is assumed to have this many runs in flight or not yet
+    /// replicated.
     pub draw_unheard_runs: f64,
     /// Weight of the parent scope's posterior, in runs, until the evidence shows how much sibling scopes differ.
     pub backoff_runs: f64,
-    /// The z-score of the difference between the fast and slow means above which an origin votes for a new
-    /// regime. Without any real change, the score reached 3.5 in one of 40 simulations of 100 000 tasks. All
-    /// nodes see the same runs, so the quorum does not prevent such a false alarm.
+    /// An origin votes for a new regime if the z-score of the difference between a signal's fast and slow means exceeds
+    /// this. Without any real change, the score reached 3.5 in one of 40 simulations of 100 000 tasks. All nodes see the
+    /// same runs, so the quorum does not prevent such a false alarm.
     pub drift_z: f64,
     /// The z-score at which an origin joins a vote that another origin has started.
     pub drift_second_z: f64,
@@ -38,8 +38,8 @@ pub struct Params {
     pub drift_alarm_z: f64,
     /// The z-score of the drop in outcomes, combined over several scopes, that raises the drift alarm.
     pub alarm_z: f64,
-    /// The z-score of the drop in outcomes, combined over a drifted signal's siblings, that triggers a vote
-    /// that the whole scope has changed.
+    /// An origin votes that a whole scope has changed if the combined drop in outcomes of a drifted signal's siblings
+    /// reaches this z-score.
     pub turn_z: f64,
     /// Minimum number of earlier runs for each drift test, and of recent runs for the test of a single signal.
     pub drift_runs_min: f64,
@@ -55,7 +55,7 @@ pub struct Params {
     pub weight_same_family: f64,
     /// Weight of evidence from another model family.
     pub weight_other_family: f64,
-    /// The lowest value, in runs, at which the weight of other nodes' evidence may be capped.
+    /// Lower bound, in runs, on the cap that limits the weight of other nodes' evidence.
     pub remote_cap_min: f64,
     /// Maximum number of signals per run.
     pub slots_max: u32,

@@ -121,9 +121,9 @@ impl<R: Read + Seek> ArchiveReader<R> {
         tree.entries()
     }
 
-    /// Calls `store` once for each distinct content among `entries`, with all names that share it. `store` must read to
-    /// the end, so that truncation and corruption are detected. Limits are checked first, and shared content counts
-    /// once per name.
+    /// Calls `store` once for each distinct content among `entries`, passing all names that share the content. `store` must
+    /// read to the end, so that truncation and corruption are detected. The size limits are checked first, and shared
+    /// content counts toward them once per name.
     pub fn extract(
         &mut self,
         entries: &[ArchiveEntry],
@@ -168,7 +168,7 @@ impl ArchiveLimits {
     }
 }
 
-/// A reader that fails unless the content has exactly its declared size, which the limits were checked against.
+/// A reader that fails unless the content has exactly its declared size, because the limits were checked against that size.
 struct ExactSizeReader<'a> {
     inner: &'a mut dyn Read,
     remaining: u64,

@@ -21,8 +21,7 @@ const BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum number of job IDs buffered for [`ChangeFeed::take_ids`].
 const IDS_MAX: usize = 100_000;
 
-/// The changed jobs, each with all of its new frames in order. An empty list means that the frames must be read from
-/// the journal.
+/// The changed jobs, each with all of its new frames in order. If a job's list is empty, read its frames from the journal.
 pub type JobAppends = BTreeMap<JobId, Vec<NewFrame>>;
 
 /// A newly appended frame.
@@ -39,7 +38,7 @@ pub struct ChangeFeed {
     /// `None` until the feed is started.
     pending: Mutex<Option<PendingAppends>>,
     changed: Notify,
-    /// The changed jobs for a second consumer, which needs no frames. `None` while they are not tracked.
+    /// The IDs of the changed jobs, for the consumer that calls `take_ids`. `None` while they are not tracked.
     ids: Mutex<Option<BTreeSet<JobId>>>,
 }
 

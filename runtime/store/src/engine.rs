@@ -22,8 +22,8 @@ pub trait Engine: Store {
     /// Waits until all previously enqueued writes are durable.
     fn flush(&self) -> StoreFuture<'_, ()>;
 
-    /// Starts tracking the jobs that this process appends to, for [`Self::take_appends`]. Jobs whose last frame is from
-    /// `since` or later are marked as changed at once.
+    /// Starts tracking the jobs that this process appends to, for [`Self::take_appends`]. Jobs whose last frame was appended
+    /// at or after `since` are marked as changed at once.
     fn start_change_feed(&self, since: Timestamp) -> StoreFuture<'_, ()>;
 
     /// Waits until a job has been appended to since the last call of [`Self::take_appends`].
@@ -32,8 +32,8 @@ pub trait Engine: Store {
     /// Returns the jobs appended to since the last call, with their new frames if these are still in memory.
     fn take_appends(&self) -> JobAppends;
 
-    /// Returns the jobs whose last frame, from any process, is from `since` or later, and possibly some more. Each
-    /// comes with the sequence number of its last frame, if known.
+    /// Returns the jobs that any process has appended to at or after `since`. The result may include other jobs too. Each
+    /// job comes with the sequence number of its last frame, if known.
     fn changed_since(&self, since: Timestamp) -> StoreFuture<'_, Vec<(JobId, Option<u64>)>>;
 
     /// Returns the jobs appended to since the last call, if the store knows them without a query. Supports only one
@@ -42,7 +42,7 @@ pub trait Engine: Store {
         None
     }
 
-    /// Returns the sequence numbers in the range whose frames were appended by a node with a different name.
+    /// Returns the sequence numbers, within the range, of the frames that were appended under another node name.
     fn foreign_frames(&self, _job_id: JobId, _seqs: Range<u64>) -> StoreFuture<'_, BTreeSet<u64>> {
         Box::pin(async { Ok(BTreeSet::new()) })
     }

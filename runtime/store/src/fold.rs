@@ -30,7 +30,7 @@ use pending_replies::PendingReplies;
 mod calls;
 mod pending_replies;
 
-/// The fold of one job's journal, from which its mutable rows are computed.
+/// The state that results from replaying one job's journal. The job's mutable rows are computed from it.
 #[derive(Debug, Clone)]
 pub struct JobFold {
     head: Digest,
@@ -45,7 +45,7 @@ pub struct JobFold {
     /// Model costs per hour, keyed by the start of the hour.
     costs: BTreeMap<Timestamp, ModelCosts>,
     spending: Vec<DailySpending>,
-    /// The model budget reserved for each step in flight, and the hour in which its request was sent, if it was.
+    /// The model budget reserved for each step in flight. Once the step's request is sent, also holds the hour of sending.
     reservations: BTreeMap<StepId, (Amount, Option<Timestamp>)>,
     versions: HashMap<(ArtifactId, u32), VersionEntry>,
     /// One element for each ledger entry.
@@ -78,7 +78,7 @@ pub struct ProjectionDelta {
     pub calls: BTreeSet<usize>,
     /// New steps with their positions.
     pub steps: Vec<(u64, StepRow)>,
-    /// New versions with their positions, without reviews.
+    /// New artifact versions with their positions, without reviews.
     pub artifacts: Vec<(u64, ArtifactRow)>,
     pub reviews: Vec<ReviewEntry>,
     pub memos: Vec<MemoEntry>,
@@ -93,7 +93,7 @@ pub struct ProjectionDelta {
 pub struct ReviewEntry {
     /// Position of the reviewed artifact version.
     pub artifact: u64,
-    /// Number of the review within the version, from 0.
+    /// Zero-based index of the review among those of the artifact version.
     pub number: u64,
     pub review: Review,
 }
@@ -253,7 +253,7 @@ impl JobFold {
         }
     }
 
-    /// Returns the model of a task's worker, if it was chosen from a list or is a fallback.
+    /// Returns the model of a task's worker agent, if that model was chosen from a list or is a fallback.
     fn task_model<'a>(&'a self, task: &'a TaskState) -> Option<&'a ModelName> {
         let chosen = task.model.as_deref();
         let model = task.model_for(chosen.or_else(|| Some(&self.state.spec.as_ref()?.model))?, false);
@@ -490,8 +490,8 @@ impl JobFold {
         entry.reviews += 1;
     }
 
-    /// Builds the cache entry for a model's response. A task has many such entries, so `id` is stored instead of the
-    /// task ID.
+    /// Builds the cache entry for a model's response. The entry stores `id` instead of the task ID, because one task has
+    /// many such entries.
     fn answer_cache_entry(
         &self,
         step: &StepRecord,

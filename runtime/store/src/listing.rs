@@ -25,7 +25,8 @@ pub const fn calls_max(filter: &CallFilter) -> usize {
     }
 }
 
-/// Adds `count` calls that await approval or are in doubt to `open`. The oldest of them entered `state` at `since`.
+/// Adds `count` calls to the totals in `open`. `state` says whether they await approval or are in doubt, and `since` is when
+/// the oldest of them entered that state.
 pub fn add_open_calls(open: &mut OpenCallCounts, state: CallState, count: u64, since: Timestamp) {
     if state == CallState::Waiting {
         open.waiting += count;

@@ -47,8 +47,8 @@ impl TenantIndex {
     }
 }
 
-/// Normalizes the rows passed to `assign` for storage: keeps the last row of each job, sorted by job ID. A
-/// row with an owner gets `node_id` as its owner and no wake time.
+/// Normalizes the rows passed to `assign` for storage. Keeps only the last row of each job, and sorts by job ID. If a row
+/// has an owner, sets the owner to `node_id` and clears the wake time.
 pub fn normalize_assignments(node_id: NodeId, rows: Vec<Assignment>) -> Vec<Assignment> {
     let rows = rows.into_iter().map(|mut row| {
         if row.owner.is_some() {
@@ -85,7 +85,7 @@ impl CoordinatorTables {
         Ok(())
     }
 
-    /// Replaces the card of a live node.
+    /// Replaces the `NodeCard` of a live node.
     pub fn update_card(&mut self, node_id: NodeId, card: NodeCard) -> Result<(), StoreError> {
         let (heartbeat, stored) = self.nodes.get_mut(&node_id).ok_or(StoreError::LeaseLost)?;
         heartbeat.card_version += 1;
@@ -131,8 +131,8 @@ impl CoordinatorTables {
         }
     }
 
-    /// Removes a node, and returns the jobs whose journals must be fenced. Returns `None` if the node is unknown, or
-    /// has renewed its lease since it was seen to expire.
+    /// Removes a node, and returns the jobs whose journals must be fenced. Returns `None` if the node is unknown, or if it
+    /// has renewed its lease since the caller saw the lease expire.
     pub fn depart(&mut self, node_id: NodeId, departure: Departure) -> Option<Vec<JobId>> {
         let (heartbeat, _) = self.nodes.get(&node_id)?;
         let deaths = match departure {
@@ -216,7 +216,7 @@ impl CoordinatorTables {
         Ok(due.into_iter().map(grant).collect())
     }
 
-    /// Stores the rows of jobs that a node owns.
+    /// Stores these assignments, skipping the jobs that the node does not own.
     pub fn assign(&mut self, node_id: NodeId, rows: Vec<Assignment>) {
         for row in normalize_assignments(node_id, rows) {
             if self

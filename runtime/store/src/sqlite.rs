@@ -100,8 +100,8 @@ struct WritableStore {
     clock: Arc<dyn Clock>,
     checker: Arc<IntegrityChecker>,
     has_damaged_views: AtomicBool,
-    /// Whether the store has passed a full check, in this run or before a clean shutdown, and nothing has suggested
-    /// corruption since.
+    /// Whether the store has passed a full check, and nothing has suggested corruption since. The check may have run in this
+    /// process or before a clean shutdown.
     is_checked: AtomicBool,
     was_clean: bool,
     threads: Mutex<Option<StoreThreads>>,
@@ -269,8 +269,8 @@ impl SqliteStore {
         self.write(WriteOp::Probe).await.map(drop)
     }
 
-    /// Starts tracking appends for [`Self::take_appends`]. Jobs whose last frame is from `since` or later are marked as
-    /// changed at once.
+    /// Starts tracking appends for [`Self::take_appends`]. Jobs whose last frame was appended at or after `since` are marked
+    /// as changed at once.
     pub async fn start_change_feed(&self, since: Timestamp) -> Result<(), StoreError> {
         let growth = &self.writable()?.inbox.change_feed;
         // Start tracking before the query, so that no append is missed in between.
@@ -279,7 +279,7 @@ impl SqliteStore {
         Ok(())
     }
 
-    /// Returns the jobs whose last frame is from `since` or later.
+    /// Returns the jobs whose last frame was appended at or after `since`.
     pub async fn changed_since(&self, since: Timestamp) -> Result<Vec<JobId>, StoreError> {
         self.readers
             .run(move |reader| leases::changed_since(&reader.journal, since).map_err(read_failure))
@@ -356,7 +356,7 @@ impl SqliteStore {
         self.writable()?.writer.submit(op).await
     }
 
-    /// Records costs that belong to no job, in the table for the costs of removed jobs.
+    /// Records costs that belong to no job. They are stored in the same table as the costs of removed jobs.
     pub(crate) async fn add_costs(&self, costs: views::HourlyCosts) -> Result<(), StoreError> {
         self.write_removal(|| WriteOp::AddCosts(costs.clone())).await
     }
@@ -759,7 +759,7 @@ async fn run_blocking<T: Send + 'static>(
     worked.unwrap_or_else(|error| Err(stopped_error(error.to_string())))
 }
 
-/// Stops the store unless the input was merely invalid. Failing to persist a blob counts as a failed write.
+/// Stops the store unless `error` only reports invalid input. Failing to persist a blob counts as a failed write.
 fn stop_unless_invalid(health: &StoreHealth, error: &StoreError) {
     if !matches!(error, StoreError::Invalid { .. }) {
         health.stop(error.clone());

@@ -5,8 +5,8 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// Runs one ignored test of this binary as a process of its own, which writes to this directory until it is killed. The
-/// second value is what it [acknowledges](acknowledge), write by write, until it is gone.
+/// Runs one ignored test of this binary as a child process, which writes to `dir` until it is killed. Returns the child, and
+/// an iterator over the writes that it [acknowledges](acknowledge). The iterator ends when the child exits.
 pub(crate) fn start_writer(test: &str, dir: &Path) -> (Child, impl Iterator<Item = String>) {
     let mut child = Command::new(std::env::current_exe().expect("this binary"))
         .args([test, "--exact", "--ignored", "--nocapture"])
@@ -24,14 +24,14 @@ pub(crate) fn start_writer(test: &str, dir: &Path) -> (Child, impl Iterator<Item
     (child, acks)
 }
 
-/// In the other process: the directory that it was told to write to.
+/// Returns the directory to write to. Called in the child process.
 pub(crate) fn told_dir() -> PathBuf {
     let mut dir = String::new();
     std::io::stdin().read_line(&mut dir).expect("where to write");
     PathBuf::from(dir.trim())
 }
 
-/// In the other process: says that this write was acknowledged.
+/// Reports to the parent that this write was acknowledged. Called in the child process.
 pub(crate) fn acknowledge(write: &dyn Display) {
     let mut out = std::io::stdout().lock();
     // The test runner may have begun a line.

@@ -1,8 +1,8 @@
 //! Storage for uploaded documents: one directory per upload, grouped by tenant within the data directory.
 //!
 //! Only regular files and directories are created from an [archive](crate::archive), with fixed modes. They stay in a
-//! draft directory until all of them are durable, so a rejected archive leaves nothing behind, and the next start
-//! removes the draft of a killed process.
+//! temporary directory until all of them are durable, so a rejected archive leaves nothing behind, and the next start
+//! removes what a killed process left.
 //!
 //! An upload is named by the hash of its files, so the same documents get the same name however they were packed.
 //! Hidden files are omitted, because no job reads them and they often contain keys and repositories.
@@ -66,9 +66,8 @@ pub struct UploadFolder {
     sizes: Mutex<BTreeMap<TenantId, Arc<Mutex<SizesByPath>>>>,
 }
 
-/// Held while an upload is marked as used or removed, so that an upload that was just given to a job is not
-/// removed. The lock is process-wide, because jobs open their inputs by path, without the daemon's
-/// [`UploadFolder`].
+/// Held while an upload is being marked as used or being removed, so that an upload that was just given to a job is not
+/// removed. The lock is process-wide, because jobs open their inputs by path, without the daemon's [`UploadFolder`].
 static LAST_USE_LOCK: Mutex<()> = Mutex::new(());
 
 /// Sizes of uploads and bundles in bytes, by path.
@@ -111,8 +110,8 @@ impl UploadFolder {
         self.root.canonicalize().is_ok_and(|root| path.starts_with(root))
     }
 
-    /// If `path`, which is in a tenant's upload, does not exist because the data directory was moved or
-    /// restored to `dir`, returns its new location. Blocks on disk I/O.
+    /// Returns the new location of `path`, a path in a tenant's upload, after the data directory was moved or restored to
+    /// `dir`. Returns `None` if `path` still exists. Blocks on disk I/O.
     pub fn find_relocated(dir: &Path, tenant: &TenantId, path: &Path) -> Option<PathBuf> {
         if path.exists() {
             return None;
@@ -177,8 +176,8 @@ impl UploadFolder {
         self.install(tenant, &self.unpack(archive)?, bytes_max)
     }
 
-    /// Unpacks the visible files of an archive, and the ignore rules that a workspace needs, into a draft. Blocks on
-    /// disk I/O.
+    /// Unpacks an archive's visible files into a temporary directory, along with the ignore rules that a workspace needs.
+    /// Blocks on disk I/O.
     pub fn unpack(&self, archive: &mut (impl Read + Seek)) -> Result<StagedUpload, StoreError> {
         let draft = DraftDir(self.next_temp_path()?);
         let unpacked = UnpackedFiles::from_archive(archive, &draft.0)?;
@@ -209,7 +208,7 @@ impl UploadFolder {
             .map_err(failed)
     }
 
-    /// Makes a draft durable and moves it to its final path, with the same quota check as [`Self::store_archive`].
+    /// Makes a `StagedUpload` durable and moves it to its final path, with the same quota check as [`Self::store_archive`].
     pub fn install(
         &self,
         tenant: &TenantId,

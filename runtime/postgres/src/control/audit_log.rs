@@ -25,7 +25,7 @@ const COLUMNS: &str = "number, at, tenant, principal, command, object, outcome, 
 /// The state of the audit log, as read by one statement.
 pub(super) struct AuditLogSnapshot {
     pub(super) revision: i64,
-    /// The highest number among the stored entries.
+    /// The highest sequence number among the stored entries.
     highest: i64,
     ends: AuditChains,
 }
@@ -103,7 +103,7 @@ impl PgControl {
         Ok(outcome == ControlWriteOutcome::Written)
     }
 
-    /// Returns the newest entries of a tenant, or of all, with numbers below `before`.
+    /// Returns the newest entries with sequence numbers below `before`, for one tenant or for all.
     pub(super) async fn newest_entries(
         &self,
         tenant: Option<TenantId>,
@@ -176,7 +176,7 @@ impl PgControl {
         }
     }
 
-    /// Verifies and removes the entries of one chain, or of all, up to the number `last`.
+    /// Verifies and removes the entries up to the sequence number `last`, in one chain or in all.
     async fn prune(&self, chain: Option<&str>, last: i64) -> Result<(), StoreError> {
         loop {
             let _alone = self.audit_lock.lock().await;
@@ -198,7 +198,7 @@ impl PgControl {
         }
     }
 
-    /// Returns a page of the entries of one chain, or of all, with numbers above `after` and up to `last`.
+    /// Returns a page of the entries with sequence numbers above `after` and up to `last`, from one chain or from all.
     async fn oldest_entries(
         &self,
         chain: Option<&str>,

@@ -18,7 +18,7 @@ const PURGE: &str = "
         SELECT file, number FROM anthill.files JOIN anthill.file_parts ON file = id WHERE state = 'removed' LIMIT 16
     )";
 
-/// Stores the content of a draft as parts.
+/// Stores the content of a file that is not published yet, as parts.
 pub(super) async fn write(
     database: &Database,
     id: &[u8],

@@ -64,15 +64,15 @@ impl Audit<'_> {
         Ok(())
     }
 
-    /// Returns the head at a job's last projected frame. Its epoch is set to the maximum, so that frames
-    /// written after a takeover during the walk are still accepted.
+    /// Returns a `JournalHead` for a job's last projected frame. Its epoch is set to the maximum, so that the audit still
+    /// accepts frames that are written after a concurrent takeover.
     async fn projected_head(&self, job_id: JobId) -> Result<Option<JournalHead>, StoreError> {
         let sql = "SELECT $2, seq, head FROM anthill.journals WHERE job_id = $1";
         let rows = self.db.query(sql, &[&job_id_param(&job_id), &i64::MAX]).await?;
         rows.first().map(columns::read_head).transpose()
     }
 
-    /// Checks a journal and its snapshot, and tracks the number of the current frame in `at`.
+    /// Checks a journal and its snapshot. Keeps `at` set to the sequence number of the current frame.
     async fn walk(&mut self, job_id: JobId, witness: &JournalHead, at: &mut u64) -> Result<(), WalkError> {
         loop {
             let rows = frames::fetch_rows(self.db, job_id, *at + 1, frames::PAGE_FRAMES).await;

@@ -45,7 +45,6 @@ impl Backlog {
         self.added.notify_one();
     }
 
-    /// Re-adds jobs whose projection has failed.
     pub(super) fn requeue(&self, jobs: &[JobId]) {
         let mut pending = self.lock();
         for job_id in jobs {

@@ -52,7 +52,7 @@ impl PreparedFrame {
 /// Consecutive frames of one job, which are written together or not at all.
 #[derive(Debug)]
 pub(super) struct FrameRun {
-    /// The head before the frames, with the epoch that the job must have.
+    /// The journal's head before these frames. Its epoch is the one that the job must still have.
     pub(super) before: JournalHead,
     pub(super) after: JournalHead,
     pub(super) frames: Vec<(PreparedFrame, Digest)>,
@@ -85,7 +85,7 @@ struct AppendColumns<'a> {
     numbers: [Vec<i64>; 4],
     hashes: Vec<&'a [u8]>,
     bodies: Vec<&'a [u8]>,
-    /// The blob references by job and digest, each with whether the blob must already exist.
+    /// The blob references, keyed by job and digest. The value says whether the blob must already exist.
     references: BTreeMap<(&'a [u8], Digest), bool>,
     blobs: BTreeMap<Digest, &'a PackedBlob>,
     /// The links of blob chains, by digest and job.
@@ -138,7 +138,7 @@ impl<'a> AppendColumns<'a> {
     }
 }
 
-/// Appends the runs, and returns the jobs whose runs are not in the journal.
+/// Appends each job's frames, and returns the jobs whose frames are not in the journal afterwards.
 pub(super) async fn append(
     db: &Database,
     author: i64,

@@ -52,8 +52,8 @@ pub(super) async fn read(db: &Database, digest: Digest) -> Result<Blob, StoreErr
     run_cpu_work(bytes, move || decode_blob(digest, body, packing, bytes)).await
 }
 
-/// Deletes the blobs of removed jobs that no other job references. The spending of removed jobs since `month`
-/// is retained as one sum per tenant and hour.
+/// Deletes the blobs that only removed jobs reference. The spending of removed jobs since `month` is retained as one sum per
+/// tenant and hour.
 pub(super) async fn sweep(db: &Database, month: Timestamp) -> Result<ReclaimedStorage, StoreError> {
     let sql = "WITH gone AS (
                    DELETE FROM anthill.spending s

@@ -22,7 +22,7 @@ const ANY_HEAD: JournalHead = JournalHead {
     ..JournalHead::EMPTY
 };
 
-/// Reads up to `frames_max` frames, starting at number `from`.
+/// Reads up to `frames_max` frames, starting at sequence number `from`.
 pub(super) async fn read(
     db: &Database,
     job_id: JobId,
@@ -44,7 +44,7 @@ pub(super) async fn read(
     Ok(frames)
 }
 
-/// Returns the rows of up to `count` frames starting at number `from`, preceded by the row of their predecessor.
+/// Returns the rows of up to `count` frames starting at sequence number `from`, preceded by the previous frame's row.
 pub(super) async fn fetch_rows(
     db: &Database,
     job_id: JobId,

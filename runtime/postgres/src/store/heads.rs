@@ -84,7 +84,7 @@ impl HeadCache {
         })
     }
 
-    /// Reads a head from the database and caches it. Fails if it is behind the cached one.
+    /// Reads a journal's head from the database and caches it. Fails if that head is behind the cached one.
     pub(super) async fn refresh(&self, db: &Database, job_id: JobId) -> Result<JournalHead, StoreError> {
         let known = self.get(job_id);
         let head = load(db, job_id).await?;
@@ -107,7 +107,7 @@ pub(super) async fn load(db: &Database, job_id: JobId) -> Result<JournalHead, St
     rows.first().map_or(Ok(JournalHead::EMPTY), columns::read_head)
 }
 
-/// Fails if a journal has lost acknowledged frames. A job that continued from the shorter journal would repeat its
+/// Fails if a journal has lost acknowledged frames, because a job that resumed from the shorter journal would repeat
 /// effects.
 fn check_no_frames_lost(
     job_id: JobId,

@@ -18,8 +18,8 @@ use crate::columns::{bigint, job_id_param};
 const NO_AUTHOR: i64 = 0;
 
 impl PgStore {
-    /// Copies the frames of a journal that the database lacks, with their blobs, and returns the head of the original.
-    /// Fails if the database has a different journal under this id. The job gets no owner and no wake time.
+    /// Copies the frames of a journal that are not in the database yet, with their blobs. Returns the source journal's head.
+    /// Fails if the database has a different journal under this ID. The job gets no owner and no wake time.
     pub async fn import(&self, source: &SqliteStore, job_id: JobId) -> Result<JournalHead, StoreError> {
         let mut stored = heads::load(&self.db, job_id).await?;
         let original = loop {

@@ -31,14 +31,14 @@ use crate::columns::{job_id, job_id_param, read_u64};
 const JOBS_MAX: usize = 256;
 const FRAMES_MAX: u64 = 4096;
 
-/// Bytes of rows after which a statement is sent.
+/// A statement is sent once its rows reach this many bytes.
 const STATEMENT_BYTES: usize = 4 * 1024 * 1024;
 
 /// Number of journals that are read concurrently.
 const READS_MAX: usize = 2;
 
-/// Limits of the cache of `JobFold`s: the time that one may stay idle, and their total weight. The weight of
-/// a fold is its task count plus [`JOB_WEIGHT`].
+/// Limits of the `JobFold` cache: how long a fold may stay idle, and the total weight of all folds. The weight of a fold is
+/// its task count plus [`JOB_WEIGHT`].
 const IDLE_MAX: Duration = Duration::from_mins(2);
 const WEIGHT_MAX: usize = 200_000;
 const JOB_WEIGHT: usize = 16;
@@ -54,7 +54,7 @@ pub(super) struct ProjectionRequest {
 
 /// The background task that updates the read models.
 pub(super) struct Projector {
-    /// A prompt handle, so that each reader decides how long it waits for the database.
+    /// A handle that does not wait out an outage, so that each reader decides how long it waits for the database.
     db: Database,
     clock: Arc<dyn Clock>,
     backlog: Arc<Backlog>,
@@ -184,7 +184,7 @@ impl Projector {
         Ok((unfinished, misfits))
     }
 
-    /// Reads each job's projection cursor and last frame number. Removed jobs are omitted.
+    /// Reads each job's projection cursor and the sequence number of its last frame. Removed jobs are omitted.
     async fn plan(&mut self, jobs: &[JobId]) -> Result<Vec<ProjectionStep>, StoreError> {
         // Take the frames before the query, so that any frame that the query does not see stays in the backlog.
         let mut fresh: HashMap<_, _> = jobs
@@ -216,8 +216,8 @@ impl Projector {
         Ok(steps)
     }
 
-    /// Evicts idle folds, and all further folds once the weight limit is reached. A single fold may exceed
-    /// the limit. Runs at most once a second.
+    /// Evicts idle folds, and any folds beyond the weight limit. A single fold may exceed the limit. Runs at most once a
+    /// second.
     fn trim(&mut self) {
         let now = self.clock.mono();
         if now.saturating_sub(self.trimmed_at) < Duration::from_secs(1) {

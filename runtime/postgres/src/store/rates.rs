@@ -18,10 +18,10 @@ use super::PgStore;
 use crate::columns::{bigint, job_id_param};
 use crate::{Database, DatabaseUrl};
 
-/// Frames of each job in one slice.
+/// The number of frames that each job appends in one time slice.
 const FRAMES: u64 = 40;
 
-/// Counted slices. One more warms up.
+/// The number of measured time slices. One extra slice runs as a warm-up.
 const SLICES: u64 = 9;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

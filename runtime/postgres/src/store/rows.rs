@@ -15,7 +15,7 @@ use crate::columns::{bigint, job_id_param, job_ids, single_row};
 pub(super) struct ProjectionChanges {
     ids: Vec<JobId>,
     cursors: (Vec<i64>, Vec<i64>, Vec<Vec<u8>>),
-    /// Tenant, status, reason and row.
+    /// One array for each of the columns tenant, status, reason and row.
     summaries: [Vec<Option<String>>; 4],
     row_ids: Vec<JobId>,
     positions: (Vec<&'static str>, Vec<i64>, Vec<i64>),
@@ -26,7 +26,7 @@ pub(super) struct ProjectionChanges {
 }
 
 impl ProjectionChanges {
-    /// Adds a job whose rows are already current, to clear its unprojected mark.
+    /// Adds a job whose rows are already current, so that it is no longer listed as unprojected.
     pub(super) fn add_up_to_date(&mut self, job_id: JobId) {
         self.add(job_id, 0, &JobFold::new(job_id), &ProjectionDelta::default());
     }

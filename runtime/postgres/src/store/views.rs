@@ -35,7 +35,7 @@ enum FreshnessScope {
     Tenant,
     /// The jobs other than `$1` that have finished work under the key `$2`.
     Memo,
-    /// The jobs without an owner, which another node might never project.
+    /// The jobs that no node owns. Without an owner, they might otherwise never be projected.
     Orphans,
 }
 

@@ -40,7 +40,7 @@ pub(super) struct PgWriterState {
     pub(super) backlog: Arc<Backlog>,
 }
 
-/// An append, or, if `frame` is `None`, a request to be notified when all earlier appends are done.
+/// A queued append. If `frame` is `None`, it is only a request to be notified when all earlier appends are done.
 pub(super) struct QueuedAppend {
     frame: Option<PreparedFrame>,
     reply: AppendReply,
@@ -115,7 +115,7 @@ impl AppendQueue {
 
 /// The background task that commits appends.
 pub(super) struct PgWriter {
-    /// A patient database handle.
+    /// A database handle that waits out an outage.
     pub(super) db: Database,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) author: i64,
@@ -126,7 +126,7 @@ pub(super) struct PgWriter {
 #[derive(Default)]
 struct CommitGroup {
     runs: BTreeMap<JobId, FrameRun>,
-    /// One reply for each frame of each run.
+    /// For each job, one reply channel per frame.
     replies: BTreeMap<JobId, Vec<AppendReply>>,
     bytes: usize,
 }
@@ -174,8 +174,8 @@ impl PgWriter {
         group
     }
 
-    /// Checks that a frame may follow its journal's head, and returns that head. If the cached head does not
-    /// admit the frame, the head is reread from the database before the frame is rejected.
+    /// Checks that a frame may follow its journal's head, and returns that head. If the check fails against the cached head,
+    /// it is repeated with the head from the database.
     async fn admit(&self, header: &FrameHeader) -> Result<JournalHead, StoreError> {
         let FrameHeader {
             job_id, seq, epoch, ..
@@ -274,7 +274,7 @@ impl PgWriter {
         counter!(BYTES, "kind" => "blob").increment(blob_bytes as u64);
     }
 
-    /// Determines why the database rejected a run.
+    /// Determines why the database rejected a job's frames.
     async fn rejection_reason(&self, run: &FrameRun) -> StoreError {
         let (first, _) = &run.frames[0];
         let FrameHeader {
@@ -297,9 +297,9 @@ impl PgWriter {
 }
 
 impl CommitGroup {
-    /// Returns whether the next entry can be handled before this group is committed. A frame that the
-    /// database might reject waits for the next group if its job already has frames in this one, so that
-    /// those are still written.
+    /// Returns whether the next entry can be handled before this group is committed. If a job already has frames in this
+    /// group, a further frame that the database might reject waits for the next group, so that the earlier frames are still
+    /// written.
     fn accepts(&self, next: &QueuedAppend) -> bool {
         let Some(PreparedFrame { header, needed, .. }) = &next.frame else {
             return self.runs.is_empty();

@@ -18,8 +18,7 @@ enum ParameterHandling {
     Own,
     /// Accepted, but has no effect.
     Ignored,
-    /// Accepted only with one of these values, which describe what a node does anyway. An empty list rejects
-    /// the parameter.
+    /// Accepted only with one of these values, which match the node's fixed behavior. An empty list rejects the parameter.
     Only(&'static [&'static str]),
 }
 

@@ -271,6 +271,7 @@ impl<'a> ReportBuilder<'a> {
         ModelRouter::new(self.store, &self.view, self.now).models(ask)
     }
 
+    /// Returns the rows of these signals, in the same order.
     pub(super) fn rows(&self, signals: impl Iterator<Item = SignalId>) -> Vec<SignalRow> {
         let known = signals.filter_map(|signal| self.store.replica.signal(signal));
         known.map(|signal| self.signal_row(signal)).collect()

@@ -129,6 +129,7 @@ impl KnowledgeBase {
         self.history().pin(snapshot.view.0);
     }
 
+    /// Unpins a snapshot.
     pub fn release(&mut self, snapshot: &KnowledgeSnapshot) {
         self.history().unpin(snapshot.version);
         self.unpin_view(snapshot.view);

@@ -95,6 +95,7 @@ impl SignalEvidence {
         (self.n > 0.0).then(|| (self.y / self.n).clamp(0.0, 1.0))
     }
 
+    /// Returns the sum of both.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         Self {

@@ -44,7 +44,8 @@ pub struct GuardedCall<'a> {
     pub scope: Option<&'a ScopePath>,
     /// The task's attributes. A guard that requires a missing attribute does not match.
     pub state: &'a BTreeMap<String, String>,
-    /// The digest of the tool's definition, if it comes from a bundle. An outage matches only calls with the same digest.
+    /// For a bundle's tool, the hash of its definition and the bundle's files. An outage matches only calls with the same
+    /// hash.
     pub address: Option<Digest>,
     /// Whether the tool has recently responded on this node.
     pub tool_is_healthy: bool,

@@ -34,7 +34,7 @@ const HOUR_MS: u64 = 60 * 60 * 1000;
 pub struct Outage {
     /// The tool's name.
     pub tool: String,
-    /// The digest of the tool's definition. It changes when the tool is fixed in its bundle.
+    /// The hash of the tool's definition and its bundle's files. It changes when the tool is fixed in its bundle.
     pub address: Digest,
     /// The hour of detection, counted from the Unix epoch. It makes a later outage of the same tool a different signal.
     pub hour: u64,

@@ -51,11 +51,11 @@ pub struct SignalIndex {
     lessons: BTreeMap<ScopePath, LessonPartitions>,
 }
 
-/// A text that can have an embedding: a lesson, or a lesson with a task that taught it.
+/// The ID of a searchable document, which is either a lesson's own text or a lesson paired with a task that taught it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DocumentId {
     pub lesson: SignalId,
-    /// The lesson's ID for its own text. For a task, a hash of the lesson, the tenant and the task.
+    /// For a lesson's own text, the lesson's ID. For a task, a hash of the lesson, the tenant and the task.
     pub hash: SignalId,
 }
 
@@ -101,7 +101,7 @@ impl SignalIndex {
         }
     }
 
-    /// Replaces the (tenant, task) pairs through which a lesson is found. Each task counts only for its tenant.
+    /// Replaces the (tenant, task) pairs through which a lesson is found. A task matches only its own tenant's queries.
     pub fn set_tasks<'a>(&mut self, lesson: &Signal, tasks: impl Iterator<Item = (u128, &'a str)>) {
         let (Some(corpus), Some(text)) = (self.corpus(lesson), lesson.body.text()) else {
             return;
@@ -144,7 +144,7 @@ impl SignalIndex {
         });
     }
 
-    /// Returns whether this same `Arc` is indexed, with `others` as its other claims.
+    /// Returns whether the index holds this same `Arc`, and `others` equals the indexed claims from other tenants.
     pub fn is_up_to_date(&self, signal: &Arc<Signal>, others: &[(FactOrigin, Visibility)]) -> bool {
         self.entry(signal)
             .is_some_and(|entry| Arc::ptr_eq(&entry.signal, signal) && *entry.other_claims == *others)
@@ -191,8 +191,8 @@ impl SignalIndex {
         self.corpus(lesson)?.get(id).map(IndexedDocument::text)
     }
 
-    /// Returns the lessons of exactly this scope that apply to a task regardless of its text, in ID order from `start`,
-    /// wrapping around.
+    /// Returns the lessons of exactly this scope that pass the query's filters, whether or not they match its text. They are
+    /// in ID order, starting at `start` and wrapping around.
     pub fn lessons_from<'a>(
         &'a self,
         scope: &ScopePath,

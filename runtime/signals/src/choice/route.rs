@@ -1,9 +1,9 @@
 //! Model routing: chooses a run's model from the evidence of each model's success and cost.
 //!
-//! A model choice is a signal like any other, so the same functions credit, merge and audit it. Only the decision
-//! differs, because the best model is rarely needed. Among the models that are good enough, it starts with the one that
-//! minimizes the cost per success, including escalation after a rejection (see [`escalation`]). Success is sampled from the
-//! posterior (Thompson 1933), so little-known models are explored, and cheap ones sooner.
+//! A model choice is a signal like any other, so the same functions credit, merge and audit it. Only the decision differs,
+//! because the best model is rarely needed. Among the models that are good enough, a run starts with the one that minimizes
+//! the cost per success, including escalation after a rejection (see [`escalation`]). Success is sampled from the posterior
+//! (Thompson 1933), so little-known models are explored, and cheap ones sooner.
 //!
 //! Only the work that the checks accept has to be good enough, since rejected work goes to the next model and harms no
 //! job. So the share of bad work that the checks catch is learned too, from the rejected runs among all failed ones.
@@ -197,7 +197,7 @@ pub struct ModelCandidate {
     pub tokens: Option<ExpectedTokenUsage>,
     /// The model's price. A model without one counts as free.
     pub price: Option<Price>,
-    /// Whether the model is excluded, because checks rejected work on this task by it or by a larger model.
+    /// Whether the model is excluded because checks have rejected its work, or a larger model's work, on this task.
     pub is_excluded: bool,
 }
 
@@ -297,8 +297,8 @@ fn sample_successes(lot: SamplingSeed, baseline: f64, candidates: &[ModelCandida
     successes
 }
 
-/// Returns the indexes of the models to try, among the ones whose accepted work is good enough, in the order that
-/// minimizes the cost per success.
+/// Returns the indexes of the models to try, in the order that minimizes the cost per success. Only models whose accepted
+/// work is good enough are considered.
 fn escalation_order(kind: &RoutingContext, prospects: &[ModelEstimate]) -> Vec<usize> {
     let refused = |prospect: &ModelEstimate| kind.catch_rate * (1.0 - prospect.success.clamp(0.0, 1.0));
     let is_enough =
@@ -319,7 +319,7 @@ fn escalation_order(kind: &RoutingContext, prospects: &[ModelEstimate]) -> Vec<u
     order.map(|place| enough[place]).collect()
 }
 
-/// Returns the index among `places` with the highest success, the earliest on a tie.
+/// Returns the index in `places` whose model has the highest success rate. The earliest one wins a tie.
 fn most_successful(
     prospects: &[ModelEstimate],
     places: impl DoubleEndedIterator<Item = usize>,

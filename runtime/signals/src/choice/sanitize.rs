@@ -286,8 +286,8 @@ pub fn excerpt(text: &str, bytes_max: usize) -> String {
     line[..line.floor_char_boundary(bytes_max)].to_owned()
 }
 
-/// Returns the stored form of a task: an [`excerpt`] of all of it or, if it is long, of its start and its end. A hash
-/// then replaces the middle, so that tasks that differ only there stay distinct.
+/// Returns the stored form of a task, which is an [`excerpt`] of it. For a long task, the start and the end are kept and a
+/// hash replaces the middle, so that tasks that differ only in the middle stay distinct.
 pub fn task_excerpt(task: &str) -> String {
     let task = email::strip_envelope(task);
     let task = task.trim();
@@ -357,8 +357,8 @@ pub fn clean_lesson(text: &str) -> Result<String, InvalidSignal> {
     }
 }
 
-/// The prefix of a lesson from a verdict on a private job. It gives the lesson a different ID from a shared
-/// lesson with the same text, whose tasks are replicated with it.
+/// The prefix of a lesson that comes from a verdict on a private job. It keeps the lesson's ID distinct from that of a
+/// shared lesson with the same text, because a shared lesson's tasks are replicated with it.
 pub const PRIVATE_PREFIX: &str = "Private: ";
 
 /// Returns the right answer that a lesson states, if any.

@@ -26,8 +26,8 @@ const PRIOR_SUCCESS: f64 = 0.5;
 /// The weight, in runs, of the prior from the other kinds.
 const PRIOR_RUNS: f64 = 2.0;
 
-/// The weight of each run while nothing in a scope has ever drifted (posterior reshaping, Chapelle and Li 2011). Values
-/// from 2 to 4 performed nearly the same. With more, a good strategy that starts unluckily is rarely retried. After a
+/// The weight of each run in a scope where nothing has ever drifted (posterior reshaping, Chapelle and Li 2011). Values from
+/// 2 to 4 performed nearly the same. With a higher weight, a good strategy that starts unluckily is rarely retried. After a
 /// drift each run counts once, because the evidence may be stale.
 const RUNS_WEIGHT: f64 = 3.0;
 

@@ -55,8 +55,8 @@ pub use self::snapshot::{SNAPSHOT_MAGIC, SnapshotError, decode_snapshot, encode_
 /// The format version that this release writes.
 pub const VERSION: u8 = WIDE_TENANT_VERSION;
 
-/// The first version with 16-byte tenant numbers. Earlier ones used 4 bytes, for which a colliding name can be found in
-/// minutes.
+/// The first version with 16-byte tenant IDs. Earlier versions used 4 bytes, so a tenant name with a colliding ID could be
+/// found in minutes.
 pub const WIDE_TENANT_VERSION: u8 = 128;
 
 /// The first version with incompatible framing, which this release cannot read at all.
@@ -198,8 +198,8 @@ pub fn decode_row(key: &[u8], value: &[u8]) -> Result<Fact, FactDecodeError> {
     Ok(fact)
 }
 
-/// Checks that the origin at the end of a row's key equals `origin`. Keys from older releases have no origin:
-/// all origins shared one row per entry.
+/// Checks that the origin at the end of a row's key equals `origin`. Keys from older releases have no origin, because those
+/// releases stored one row per entry for all origins.
 fn check_key_origin(key: &mut ByteReader<'_>, origin: FactOrigin) -> Result<FactOrigin, FactDecodeError> {
     if key.is_empty() || key.origin()? == origin {
         return Ok(origin);

@@ -20,8 +20,8 @@ pub use extension::{
     EXTENSION_CONTENT_BYTES_MAX, EXTENSION_KEY_BYTES_MAX, ExtensionFact, ExtensionId, PIN_KIND, TALLY_KIND,
 };
 
-/// The first node number of the range that the format reserves for zones: groups of nodes that would publish aggregated
-/// evidence. Node numbers are hashes or small integers, so none falls into the range by chance.
+/// The first of the node IDs that the format reserves for zones, which are groups of nodes that would publish aggregated
+/// evidence. Node IDs are hashes or small integers, so none falls into this range by chance.
 pub const RESERVED_NODES_START: u64 = 0xffff_ffff_0000_0000;
 
 /// Returns whether an origin is in the reserved range. Its facts can be decoded and stored, but peers reject them.
@@ -75,8 +75,8 @@ pub struct CellKey {
     pub bundle: BundleClass,
 }
 
-/// The logical timestamp that orders the values of an entry: by the origin's incarnation, then by its sequence number.
-/// The sequence number is also the origin's version, by which other nodes request missing facts.
+/// The logical timestamp that orders the values of an entry. Stamps compare by incarnation, then by sequence number. The
+/// sequence number also serves as the origin's version when other nodes request missing facts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Stamp {
     /// The incarnation. It increases when the origin has lost its sequence number, and is never reused.
@@ -153,7 +153,7 @@ impl EvidenceSums {
         Self { n, y, adv }
     }
 
-    /// Subtracts `runs`. Returns zero sums if no runs remain, as when a regime change has already discounted
+    /// Subtracts `runs`. Returns zero sums if no runs remain. That can happen if a regime change has already discounted
     /// these sums below `runs`.
     #[must_use]
     pub fn without(self, runs: Self) -> Self {
@@ -174,7 +174,7 @@ pub struct EvidenceCell {
     pub stamp: Stamp,
     /// The Unix time to which the sums are decayed, in milliseconds.
     pub at: u64,
-    /// The signal's regime to which the sums belong, as the origin saw it.
+    /// The signal's regime, according to the origin, to which the sums belong.
     pub regime: u8,
     /// The number of harm incidents.
     pub harm: u8,
@@ -188,8 +188,8 @@ pub struct EvidenceCell {
     pub held_n: u32,
     /// The sum of the outcomes of the runs in [`EvidenceCell::held_n`].
     pub held_y: u32,
-    /// The number of changes of the whole scope, as the origin saw it. Like `regime`, but shared by all signals of the
-    /// scope.
+    /// The number of times that the whole scope has changed, according to the origin. It is like `regime`, but shared by all
+    /// signals of the scope.
     #[serde(default)]
     pub era: u8,
 }

@@ -34,16 +34,16 @@ pub use seeded_bugs::Planted;
 const NODES: usize = 4;
 const SIGNALS: u64 = 5;
 const SCOPES: [&str; 3] = ["read", "read/text", "plan"];
-/// Kinds that no program knows yet; one of them is evidence.
+/// Extension kinds that no release knows yet. One of them is an evidence kind.
 const KINDS: [u8; 2] = [7, 200];
 const HALF_LIFE_MS: u64 = 60_000;
 const START_MS: u64 = 1_700_000_000_000;
 const SKEW_MS: u64 = 5_000;
 
-/// A clock that is wrong, not only inexact, is at most so far ahead.
+/// Maximum amount by which a faulty clock runs ahead.
 const AHEAD_MS: u64 = 240_000;
 
-/// A stream of numbers from a seed; splitmix64 by Sebastiano Vigna, 2015.
+/// A seeded pseudo-random number generator (splitmix64, Sebastiano Vigna 2015).
 #[derive(Debug)]
 struct Dice(u64);
 
@@ -65,7 +65,7 @@ impl Dice {
     }
 }
 
-/// A node: its replica, its writer, and what its disk held when it was last synced.
+/// A simulated node. `kept` is what its disk held at the last sync.
 struct Node {
     replica: Replica,
     writer: FactWriter,
@@ -86,29 +86,29 @@ struct Fleet {
     ended: Ended,
 }
 
-/// How a schedule has ended.
+/// The result of one schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Ended {
     /// Whether every law held.
     pub is_lawful: bool,
     /// Whether the replicas differed until their ranges were compared.
     pub is_repaired: bool,
-    /// Facts that had to wait for their time.
+    /// The number of future-dated facts that were buffered until they were due.
     pub parked: u64,
-    /// Pairs of values that were signed under one stamp, and of which a replica saw both.
+    /// The number of times that a replica saw two different values under one stamp.
     pub equivocations: u64,
     /// Facts of unknown kinds that a replica holds at the end.
     pub others: u64,
 }
 
-/// What many schedules came to.
+/// The combined results of many schedules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Tally {
-    /// Schedules after which asking by versions must suffice, and those that have more than it can heal.
+    /// The number of fair schedules, after which pulling by version must make the replicas equal.
     pub fair: u64,
-    /// See [`Tally::fair`].
+    /// The number of foul schedules, which have faults that pulling by version cannot repair.
     pub foul: u64,
-    /// Foul ones whose ranges had to be compared.
+    /// The number of foul schedules that needed a comparison of ranges.
     pub repaired: u64,
     /// See [`Ended::parked`].
     pub parked: u64,
@@ -116,16 +116,16 @@ pub struct Tally {
     pub equivocations: u64,
     /// See [`Ended::others`].
     pub others: u64,
-    /// The first schedule that has broken a law; the count ends there.
+    /// The seed of the first schedule that broke a law. No later schedule was run.
     pub broken: Option<u64>,
 }
 
-/// The first of `seeds` schedules that breaks a law, with these bugs planted.
+/// Returns the first of `seeds` whose schedule breaks a law when these bugs are injected.
 pub fn hunt(bugs: MergeMutants, seeds: std::ops::Range<u64>) -> Option<u64> {
     tally(bugs, seeds).broken
 }
 
-/// Plays `seeds` schedules with these bugs planted, up to the first that breaks a law.
+/// Runs one schedule per seed with these bugs injected, and stops at the first that breaks a law.
 pub fn tally(bugs: MergeMutants, seeds: std::ops::Range<u64>) -> Tally {
     let mut tally = Tally::default();
     for seed in seeds {
@@ -147,7 +147,6 @@ pub fn tally(bugs: MergeMutants, seeds: std::ops::Range<u64>) -> Tally {
     tally
 }
 
-/// Every second schedule is foul.
 const fn is_foul(seed: u64) -> bool {
     seed % 2 == 1
 }
@@ -315,7 +314,7 @@ impl Fleet {
         }
     }
 
-    /// One of the facts on their way arrives, whichever it is; some are lost.
+    /// Delivers a random fact that is in flight. Some facts are lost instead.
     fn deliver(&mut self) {
         if self.in_flight.is_empty() {
             return;
@@ -328,7 +327,7 @@ impl Fleet {
         }
     }
 
-    /// A node signs two values under one stamp. A node that sees both keeps the same of them, whichever came first.
+    /// Makes a node sign two values under one stamp. A node that sees both keeps the same value, whichever arrives first.
     fn equivocate(&mut self, place: usize) {
         let now = self.clock(place);
         let number = self.dice.below(SIGNALS);
@@ -360,7 +359,7 @@ impl Fleet {
         }
     }
 
-    /// One node asks another for what it misses; the answer may be short, lost, or come twice.
+    /// Makes one node pull its missing facts from another. The reply may be truncated, lost or duplicated.
     fn ask(&mut self, to: usize, loss: f64) {
         let from = self.dice.place(self.nodes.len());
         if from == to || (self.dice.below(1_000) as f64) < loss * 1_000.0 {
@@ -380,14 +379,14 @@ impl Fleet {
         }
     }
 
-    /// Everything a node holds becomes durable.
+    /// Makes everything that a node holds durable.
     fn keep(&mut self, node: usize) {
         let node = &mut self.nodes[node];
         node.kept = (node.replica.facts().collect(), node.replica.versions());
     }
 
-    /// A node loses what it did not keep. Its own facts are durable before anybody hears of them; in a foul schedule
-    /// they may be lost together with the count, and it begins a new incarnation.
+    /// Crashes a node, which loses everything that is not durable. Its own facts are durable before any peer sees them. In a
+    /// foul schedule it may lose them too, along with its sequence counter, and then starts a new incarnation.
     fn crash(&mut self, place: usize) {
         let now = self.clock(place);
         let is_lost = self.is_foul && self.dice.below(2) == 0;
@@ -413,13 +412,13 @@ impl Fleet {
         node.replica = replica;
     }
 
-    /// A node leaves for good, and an empty one comes.
+    /// Permanently replaces a node with an empty one.
     fn replace(&mut self, place: usize) {
         let newcomer = self.newcomer();
         self.nodes[place] = newcomer;
     }
 
-    /// The network is whole again: everybody asks everybody, and where that did not suffice, compares ranges.
+    /// Restores the network. Every node pulls from every other, and compares ranges if that is not enough.
     fn heal(&mut self) {
         // Clocks agree at the end, because what is read at one time is compared; and no clock was ever further ahead,
         // so whatever anybody has dropped has faded for all.
@@ -462,7 +461,7 @@ impl Fleet {
         is_equal && self.nodes.iter().all(|node| rests(&node.replica))
     }
 
-    /// What a replica says at the end: its bytes, and every reading.
+    /// Returns a replica's final state: its canonical bytes, and the evidence for every `CellKey`.
     fn view(&self, replica: &Replica) -> (Vec<u8>, BTreeMap<CellKey, [u64; 3]>) {
         let readings = (0..SIGNALS).flat_map(|number| SCOPES.map(|scope| key(number, scope)));
         let readings = readings.map(|key| {
@@ -474,7 +473,7 @@ impl Fleet {
     }
 }
 
-/// Whether nothing is left of what has been erased.
+/// Whether all facts that an erasure covers are gone from the replica.
 fn rests(replica: &Replica) -> bool {
     let erased = replica
         .tombstones()
@@ -499,7 +498,7 @@ fn rests(replica: &Replica) -> bool {
     })
 }
 
-/// Another value under the same stamp.
+/// Returns a different value with the same stamp.
 fn contradict(fact: &Fact) -> Fact {
     let mut other = fact.clone();
     match &mut other {
@@ -511,7 +510,7 @@ fn contradict(fact: &Fact) -> Fact {
     other
 }
 
-/// Of two contradicting values everybody keeps the one with the larger hash.
+/// Returns the hash that breaks a tie between two values with the same stamp. The larger hash wins.
 fn hash(fact: &Fact) -> [u8; 32] {
     let bytes = match fact {
         Fact::Cell { cell, .. } => rmp_serde::to_vec(cell),
@@ -544,7 +543,7 @@ fn key(number: u64, scope: &str) -> CellKey {
     }
 }
 
-/// What a newer program says, of a signal or of none.
+/// Returns an extension fact such as a newer release would write, optionally about a signal.
 fn other(about: Option<SignalId>, amount: i64) -> ExtensionFact {
     let [first, second, ..] = amount.to_le_bytes();
     ExtensionFact {

@@ -1,8 +1,8 @@
-//! Migration of the legacy 32-bit tenant numbers in older releases' facts to full numbers.
+//! Migration of the legacy 32-bit tenant IDs in older releases' facts to full IDs.
 //!
-//! A legacy number is the low 32 bits of the full one, so it is resolved against the names of the node's
-//! tenants. If two names match, neither tenant gets the facts, which stay stored but unused. Facts are not
-//! resolved on demand for any name that matches, because a colliding name can be found in minutes.
+//! A legacy ID is the low 32 bits of the full one, so it is resolved against the names of the node's tenants. If two names
+//! match, neither tenant gets the facts, which stay stored but unused. Facts are not resolved on demand for any name that
+//! matches, because a colliding name can be found in minutes.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,12 @@ use anthill_contracts::knowledge::signal::FactOrigin;
 
 use super::fact::{Fact, TombstoneTarget};
 
-/// Whether this may be a legacy tenant number. A full number is that small for only one in 2^96 names.
+/// Whether this may be a legacy tenant ID. A full ID is that small for only one in 2^96 names.
 pub const fn is_legacy(tenant: u128) -> bool {
     tenant != FactOrigin::BUILTIN.tenant && tenant <= u32::MAX as u128
 }
 
-/// Maps legacy tenant numbers to full ones.
+/// Maps legacy 32-bit tenant IDs to full ones.
 #[derive(Debug, Clone, Default)]
 pub struct LegacyTenantMap(BTreeMap<u128, Option<u128>>);
 
@@ -33,13 +33,13 @@ impl FromIterator<TenantId> for LegacyTenantMap {
 }
 
 impl LegacyTenantMap {
-    /// Returns a tenant's full number. Returns the number unchanged if it is already full, unknown or ambiguous.
+    /// Returns a tenant's full ID. Returns the ID unchanged if it is already full, unknown or ambiguous.
     pub fn resolve(&self, tenant: u128) -> u128 {
         let full = self.0.get(&tenant).copied().flatten();
         full.filter(|_| is_legacy(tenant)).unwrap_or(tenant)
     }
 
-    /// Returns the origin with its tenant's full number.
+    /// Returns the origin with its tenant's full ID.
     pub fn resolve_origin(&self, origin: FactOrigin) -> FactOrigin {
         FactOrigin {
             tenant: self.resolve(origin.tenant),
@@ -47,7 +47,7 @@ impl LegacyTenantMap {
         }
     }
 
-    /// Replaces every legacy tenant number in a fact with the full one.
+    /// Replaces every legacy tenant ID in a fact with the full one.
     pub fn upgrade(&self, fact: &mut Fact) {
         match fact {
             Fact::Signal { signal, .. } => signal.author = self.resolve_origin(signal.author),

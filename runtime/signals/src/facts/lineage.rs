@@ -27,7 +27,7 @@ pub enum Revocation {
     Tenant(u128),
     /// Everything that a node has written, including its evidence.
     Node {
-        /// The node's number.
+        /// The node's numeric ID.
         node: u64,
         /// The tenant for which it was written, or `None` for all tenants.
         tenant: Option<u128>,
@@ -84,8 +84,8 @@ pub fn affected_signals(replica: &Replica, what: &Revocation) -> BTreeSet<Signal
     descendants(replica, &roots(replica, what))
 }
 
-/// Returns the tombstones to write for a revocation, omitting targets that have one with an equal or stronger reason.
-/// It never restores a revoked signal.
+/// Returns the tombstones to write for a revocation. Omits targets that already have a tombstone with an equal or stronger
+/// reason. A revoked signal is never restored.
 pub fn tombstones_for(
     replica: &Replica,
     what: &Revocation,

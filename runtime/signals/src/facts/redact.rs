@@ -147,7 +147,7 @@ impl RedactionRule {
     }
 }
 
-/// Returns the redacted form of the first of a signal's texts that redaction would change, if any.
+/// Finds the first of a signal's texts that redaction would change, and returns its redacted form.
 pub fn first_redaction(signal: &Signal) -> Option<String> {
     let required = signal.trigger.require.values().map(String::as_str);
     let said = match &signal.body {

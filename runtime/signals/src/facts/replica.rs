@@ -46,8 +46,8 @@ mod log;
 mod merge;
 pub mod notes;
 
-/// A version vector: for each stream, the sequence number up to which the replica has every write or has seen
-/// it superseded.
+/// A version vector. For each stream, it holds the sequence number up to which every write is either in the replica or known
+/// to be superseded.
 pub type VersionVector = BTreeMap<OriginStream, u64>;
 
 /// Bounds for ranges of signal IDs.
@@ -119,7 +119,7 @@ pub struct Replica {
     reverse_aliases: BTreeSet<(SignalId, SignalId)>,
     history: UndoLog,
     changes: ChangeTracker,
-    /// For each tombstone, the lowest sequence number per stream among the facts that it has excluded.
+    /// For each tombstone and stream, the lowest sequence number of a fact that the tombstone has excluded.
     excluded_from: BTreeMap<TombstoneTarget, VersionVector>,
     /// Future-dated facts with their proofs, buffered until they are due.
     parked: BTreeMap<(u64, OriginStream, u64), (Fact, Option<Proof>)>,
@@ -222,7 +222,7 @@ impl Replica {
             .map(|(_, id)| *id)
     }
 
-    /// Returns a signal's runs, summed over all its keys.
+    /// Returns a signal's number of runs, summed over all its cell keys.
     pub fn run_count(&self, signal: SignalId) -> u64 {
         let cells = self
             .cells
@@ -253,7 +253,8 @@ impl Replica {
                 .contains_key(&TombstoneTarget::Tenant(origin.tenant))
     }
 
-    /// Returns a signal. Among several claims, unrevoked origins win, then the earliest claim, then the smaller origin.
+    /// Returns a signal. If several origins have claimed it, prefers an unrevoked origin, then the earliest claim, then the
+    /// smaller origin.
     pub fn signal(&self, id: SignalId) -> Option<&Arc<Signal>> {
         self.winning_claim(&self.signals.get(id)?.claims)
     }
@@ -332,7 +333,7 @@ impl Replica {
         scopes.filter(|scope| self.scope_cells(*scope).next().is_some())
     }
 
-    /// Returns the evidence at a key, by origin.
+    /// Returns each origin's evidence for a `CellKey`.
     pub fn cells(&self, key: &CellKey) -> impl Iterator<Item = (FactOrigin, EvidenceCell)> + '_ {
         let cells = self.cells.cells_in_slot(self.cells.slot(key), &self.logs);
         let key = *key;
@@ -373,7 +374,7 @@ impl Replica {
         }
     }
 
-    /// Returns one origin's current evidence at a key.
+    /// Returns one origin's current evidence for a `CellKey`.
     pub fn cell(&self, key: &CellKey, origin: FactOrigin) -> Option<EvidenceCell> {
         self.cells.get(self.cells.slot(key)?, origin, &self.logs)
     }
@@ -384,7 +385,7 @@ impl Replica {
         self.versioned_scope_cell(scope, held).map(|(_, cell)| cell)
     }
 
-    /// Returns every key that has evidence, in arbitrary order.
+    /// Returns every `CellKey` that has evidence, in arbitrary order.
     pub fn keys(&self) -> impl Iterator<Item = &CellKey> {
         let keys = self.cells.keys();
         keys.filter(|key| !self.history.is_selected() || self.cells(key).next().is_some())
@@ -395,7 +396,7 @@ impl Replica {
         self.keys().filter(|key| !key.signal.is_measure())
     }
 
-    /// Returns the keys at which a signal has evidence, sorted.
+    /// Returns the cell keys under which a signal has evidence, sorted.
     pub fn keys_for_signal(&self, signal: SignalId) -> Vec<CellKey> {
         self.cells.keys_for_signal(signal)
     }
@@ -496,8 +497,8 @@ impl Replica {
         log.proof(fact.stamp().seq, self.log_item(fact)?)
     }
 
-    /// Stores a fact's proof, which is kept as long as the fact is. Returns whether the replica has exactly
-    /// this fact. A parked fact gets the proof too, but does not count as stored yet.
+    /// Stores a fact's proof, which is kept as long as the fact is. Returns whether the replica has exactly this fact. A
+    /// buffered future-dated fact gets the proof too, but the result is then `false`.
     pub fn store_proof(&mut self, fact: &Fact, proof: Proof) -> bool {
         let place = (fact.time_ms(), fact.stream(), fact.stamp().seq);
         let waiting = self.parked.get_mut(&place);
@@ -673,7 +674,7 @@ fn encode(value: &impl Serialize) -> Vec<u8> {
     rmp_serde::to_vec(value).expect("facts are plain data")
 }
 
-/// A contiguous range of a stream. A replica at version `after` reaches `upto` by merging the range's facts.
+/// A contiguous range of a stream. Merging the range's facts advances a replica from version `after` to `upto`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionSpan {
     pub stream: OriginStream,
@@ -708,9 +709,9 @@ impl Replica {
         })
     }
 
-    /// Returns the sequence number before `seq` in a stream that this node writes. It is `seq - 1` unless a
-    /// restart skipped numbers in between. It may be the number of a write that was since overwritten,
-    /// because the overwriting write may yet be lost.
+    /// Returns the sequence number before `seq` in a stream that this node writes. That is `seq - 1`, unless a restart
+    /// skipped numbers in between. Writes that were since overwritten are not skipped, because the overwriting write may yet
+    /// be lost.
     pub fn previous_seq(&self, stream: OriginStream, seq: u64) -> u64 {
         match self.logs.find(stream).map(|log| log.last_gap) {
             Some((before, behind)) if behind == seq => before,

@@ -48,7 +48,7 @@ pub struct RunSums {
 /// One run's contribution to a tally.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScoredRun {
-    /// The tenant's number.
+    /// The tenant's numeric ID.
     pub tenant: u128,
     /// The kind of task.
     pub scope: ScopeId,
@@ -145,8 +145,8 @@ impl RunTally {
         }
     }
 
-    /// Subtracts the runs of `part`. If `part` started before this tally, skips its periods that start before
-    /// `since`, because their runs may never have been added here.
+    /// Subtracts the runs of `part`. If `part` started before this tally, its periods that start before `self.since` are
+    /// skipped, because their runs may never have been added here.
     pub fn subtract(&mut self, part: &Self) {
         let first = if part.since < self.since { self.since } else { 0 };
         for (start, sums) in part.periods.range(first..) {

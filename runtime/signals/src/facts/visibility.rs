@@ -24,10 +24,10 @@ pub const SHARED_RUNS_MIN: u32 = 5 << 16;
 /// successes.
 const SHARED_SUCCESSES_MIN: u64 = 3 << 16;
 
-/// A reader of facts: a node, and the tenants that it serves.
+/// A recipient of facts: a node, and the tenants that it serves.
 #[derive(Debug, Clone, Copy)]
 pub struct Audience<'a> {
-    /// The node's number, or 0 for the reader of a file.
+    /// The node's numeric ID, or 0 if the facts are exported to a file.
     pub node: u64,
     /// The tenants that the node serves.
     pub tenants: &'a BTreeSet<u128>,
@@ -84,8 +84,8 @@ impl Audience<'_> {
         }
     }
 
-    /// Whether a fact is shared with the audience. For a signal that is shared beyond its tenant, `leaves`
-    /// decides whether it may already leave the tenant.
+    /// Whether a fact is shared with the audience. If a signal's visibility extends beyond its tenant, `leaves` decides
+    /// whether the signal is ready to leave the tenant.
     fn may_access(&self, replica: &Replica, fact: &Fact, leaves: impl Fn(&Signal) -> bool) -> bool {
         let origin = fact.origin();
         let reaches =

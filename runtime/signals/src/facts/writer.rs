@@ -26,8 +26,8 @@ pub const fn seq_at_start(now: u64) -> u64 {
     now.saturating_mul(1 << START_BITS)
 }
 
-/// Returns a lower bound on the Unix time at which a stamp was written, in milliseconds. A node's first incarnation is
-/// the second in which it was created, and later ones count up from that.
+/// Returns a lower bound on the Unix time at which a stamp was written, in milliseconds. This works because a node's first
+/// incarnation number is its creation time in seconds, and later ones count up from that.
 pub fn stamped_at(stamp: Stamp) -> u64 {
     (stamp.seq >> START_BITS).max(u64::from(stamp.inc) * 1000)
 }

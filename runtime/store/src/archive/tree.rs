@@ -11,7 +11,7 @@ use anthill_contracts::ports::store::StoreError;
 
 use super::{ArchiveEntry, MemberKind, MemberRef, invalid, invalid_name};
 
-/// Maximum number of files and directories. Hidden ones are counted separately, and ignored beyond the limit.
+/// Maximum number of files and directories. Hidden ones have their own count, and those beyond the limit are ignored.
 pub(super) const ENTRIES_MAX: usize = 100_000;
 
 /// Maximum total length of all names and link targets, in bytes.

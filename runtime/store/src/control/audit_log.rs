@@ -29,7 +29,7 @@ pub const CAP_CHECK_INTERVAL: i64 = 1_000;
 /// An audit entry in its stored form. Any field may have been tampered with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredAuditEntry {
-    /// The position in the log.
+    /// The entry's sequence number in the log.
     pub number: i64,
     pub at: i64,
     pub tenant: Option<String>,
@@ -37,12 +37,12 @@ pub struct StoredAuditEntry {
     pub texts: [String; 4],
     /// A hash over the time, the tenant and the texts.
     pub hash: Vec<u8>,
-    /// A hash over the previous link in the chain, `number` and `hash`.
+    /// A hash over the previous entry's `link`, and this entry's `number` and `hash`.
     pub link: Vec<u8>,
 }
 
 impl StoredAuditEntry {
-    /// Creates an entry that is not yet numbered or linked.
+    /// Creates an entry that has no sequence number or chain hash yet.
     pub fn new(entry: &AuditEntry) -> Self {
         let mut stored = Self {
             number: 0,
@@ -92,7 +92,7 @@ impl StoredAuditEntry {
         Digest::of_parts(parts.chain(self.texts.iter().map(String::as_bytes)))
     }
 
-    /// Computes this entry's link, given the previous link in its chain.
+    /// Computes this entry's chain hash (`link`) from that of the previous entry in its chain.
     fn link_after(&self, previous: Digest) -> Digest {
         Digest::of_parts([
             b"audit link",
@@ -103,7 +103,7 @@ impl StoredAuditEntry {
     }
 }
 
-/// Describes a chain's owner for a message. `name` is escaped and truncated, because it may come from a row that was
+/// Describes a chain's tenant for an error message. `name` is escaped and truncated, because it may come from a row that was
 /// tampered with.
 fn describe_owner(name: &str) -> String {
     if name.is_empty() {

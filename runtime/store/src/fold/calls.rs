@@ -19,7 +19,7 @@ pub(super) struct CallMetadata {
     role: Option<String>,
     at: Timestamp,
     updated_at: Timestamp,
-    /// The state and approval ID, unchanged since `updated_at`.
+    /// The call's state and approval ID. `updated_at` is the time at which they last changed.
     stage: (CallState, Option<ApprovalId>),
 }
 

@@ -103,8 +103,8 @@ impl JournalAuditor<'_> {
         }
     }
 
-    /// Verifies a job, and discards its violations if it was removed meanwhile: its blob files can disappear while its
-    /// frames are still visible.
+    /// Verifies a job, and discards its violations if the job was removed meanwhile. This is needed because a removed job's
+    /// blob files can disappear while its frames are still visible.
     fn verify_unless_removed(&mut self, job_id: JobId) -> Result<(), StoreError> {
         let errors = self.report.flaws.len();
         self.verify_job(job_id)?;
@@ -199,8 +199,8 @@ impl JournalAuditor<'_> {
         Ok(())
     }
 
-    /// Reports frames whose job has no lease row and was not removed, which means that the row was deleted. They are
-    /// reported under the all-zero job ID.
+    /// Reports frames whose job has no lease row although the job was never removed. This means that the row was deleted.
+    /// The frames are reported under the all-zero job ID.
     fn check_orphan_frames(&mut self) -> Result<(), StoreError> {
         let journal = &self.reader.journal;
         let removed = match schema::user_version(journal).map_err(read_failure)? {

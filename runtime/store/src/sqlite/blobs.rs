@@ -65,8 +65,7 @@ enum BlobPayload {
     InFile(BlobFileGuard),
 }
 
-/// A guard that prevents a blob's file from being removed while a clone of the guard exists outside the
-/// [`BlobFolder`].
+/// Prevents a blob's file from being removed. It does so while any clone exists outside the [`BlobFolder`].
 pub(crate) type BlobFileGuard = Arc<()>;
 
 impl PreparedBlob {
@@ -326,7 +325,6 @@ pub(crate) fn insert(conn: &Connection, blob: &PreparedBlob) -> rusqlite::Result
     Ok(inserted > 0)
 }
 
-/// Whether a blob has a row.
 pub(crate) fn exists(conn: &Connection, digest: Digest) -> rusqlite::Result<bool> {
     conn.prepare_cached("SELECT 1 FROM blobs WHERE digest = ?1")?
         .exists([digest.as_bytes()])

@@ -129,8 +129,8 @@ impl ControlDb {
         Ok(file)
     }
 
-    /// Returns up to `rows_max` audit log entries, newest first. If given, `tenant` selects one tenant, and `before`
-    /// selects entries with lower numbers.
+    /// Returns up to `rows_max` audit log entries, newest first. If given, `tenant` selects one tenant, and `before` is an
+    /// exclusive upper bound on the sequence numbers.
     pub async fn trail(
         &self,
         tenant: Option<TenantId>,
@@ -157,7 +157,7 @@ impl ControlDb {
             .await
     }
 
-    /// Returns at most `rows_max` audit entries as they are stored, in order, with numbers above `after`.
+    /// Returns up to `rows_max` audit entries in their stored form, in order, starting after the sequence number `after`.
     pub async fn export_entries(
         &self,
         after: i64,

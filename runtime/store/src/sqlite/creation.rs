@@ -21,8 +21,9 @@ use crate::sqlite::schema;
 /// Suffixes of a database's log files, which `SQLite` uses for recovery.
 const LOG_SUFFIXES: [&str; 3] = ["-wal", "-shm", "-journal"];
 
-/// Creates the database `file` in `dir` unless it exists, and initializes it with `set_up`. Its content is durable on
-/// return, and its name once the directory is synced. No other process may create the same database concurrently.
+/// Creates the database `file` in `dir` unless it exists, and initializes it with `set_up`. The content is durable on
+/// return, but the file name is durable only once the directory is synced. No other process may create the same database
+/// concurrently.
 pub(crate) fn create(
     dir: &Path,
     file: &str,

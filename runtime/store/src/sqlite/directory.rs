@@ -33,12 +33,12 @@ pub(crate) const RESTORE_MARKER: &str = "restoring";
 /// Maximum number of bytes read from a lock file to identify its holder.
 const HOLDER_BYTES_MAX: u64 = 200;
 
-/// Number of retries for the journal's lock, `LOCK_PAUSE` apart. A killed process holds the lock until the kernel has
-/// cleaned up.
+/// Number of retries for the journal's lock, `LOCK_PAUSE` apart. Retries are needed because a killed process holds the lock
+/// until the kernel has cleaned up.
 const LOCK_RETRIES: u32 = 50;
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
-/// The file that marks the directory of a cluster node, which needs no journal.
+/// The file that marks a directory as belonging to a cluster node. Such a directory needs no journal.
 pub(crate) const NODE_MARKER: &str = "cluster";
 
 /// A lock on a data directory, released on drop.
@@ -91,8 +91,8 @@ impl AllLocks {
         })
     }
 
-    /// Durably records in the lock files which databases currently exist, so that only those can later be
-    /// reported as lost.
+    /// Durably records in the lock files which databases currently exist. Only those databases can later be reported as
+    /// lost.
     pub(crate) fn record_databases(&mut self) -> Result<(), StoreError> {
         for (claim, file) in [
             (&mut self.journal, JOURNAL_FILE),
@@ -185,7 +185,7 @@ fn check_not_emptied(dir: &Path, lock: &str, file: &str) -> Result<(), StoreErro
     Ok(())
 }
 
-/// Fails if a restore is running or was interrupted, so that the directory may have only some of its files.
+/// Fails if a restore is running or was interrupted, because the directory may then have only some of its files.
 fn check_no_restore_pending(dir: &Path) -> Result<(), StoreError> {
     if dir.join(RESTORE_MARKER).exists() {
         let detail =
@@ -320,7 +320,7 @@ fn identity(about: &fs::Metadata) -> [u64; 2] {
     [about.dev(), about.ino()]
 }
 
-/// On other platforms an open file cannot be deleted.
+/// Returns a constant, because an open file cannot be deleted on other platforms.
 #[cfg(not(unix))]
 const fn identity(_: &fs::Metadata) -> [u64; 2] {
     [0; 2]
@@ -364,7 +364,6 @@ pub(crate) fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Removes a file if it exists.
 pub(crate) fn remove_if_exists(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

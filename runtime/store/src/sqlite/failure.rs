@@ -79,8 +79,8 @@ pub(crate) fn write_failure(error: &rusqlite::Error) -> StoreError {
     }
 }
 
-/// Classifies a failed read as corruption, unless the process is out of file descriptors. That can fail a
-/// read because a large sort needs a temporary file.
+/// Classifies a failed read as corruption, unless the process is out of file descriptors. A read can fail for lack of
+/// descriptors because a large sort needs a temporary file.
 #[expect(clippy::needless_pass_by_value, reason = "it stands in `map_err`")]
 pub(crate) fn read_failure(error: rusqlite::Error) -> StoreError {
     let anywhere = Path::new("/");

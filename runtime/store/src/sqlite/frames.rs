@@ -12,7 +12,7 @@ use crate::journal::{ChainCorruption, ChainCursor, FrameHeader, GENESIS, RawFram
 use crate::sqlite::failure::read_failure;
 use crate::sqlite::leases::LeaseRow;
 
-/// Visits a job's frames from sequence number `from` to the head in its lease row, or until `visit` breaks.
+/// Visits a job's frames from sequence number `from` up to the head in its lease row. Stops early if `visit` breaks.
 ///
 /// The lease and the frames must be read in one transaction, because the head moves. A missing frame at the end is
 /// reported as corruption.

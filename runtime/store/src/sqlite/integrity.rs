@@ -137,7 +137,8 @@ impl IntegrityChecker {
         !again.is_ok_and(|report| report.flaws.is_empty())
     }
 
-    /// Reads every blob. The audit covers only blobs that events reference, which excludes the files of bundles.
+    /// Reads every blob. This is needed because the audit covers only blobs that events reference, and so misses bundle
+    /// files.
     fn read_blobs(&self, reader: &StoreReader) -> Result<(), StoreError> {
         let mut after = 0;
         loop {

@@ -18,7 +18,7 @@ const SEAL_CONTEXT: &str = "anthill 2026 lease row v1";
 /// One row of `leases`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LeaseRow {
-    /// The job's number within this database.
+    /// The job's integer key within this database.
     pub(crate) job_no: i64,
     pub(crate) job_id: JobId,
     /// The node that took the last lease.
@@ -69,7 +69,7 @@ pub(crate) fn load_all(conn: &Connection) -> Result<Vec<ListedLease>, StoreError
     load_page(conn, i64::MIN, i64::MAX).map(|(leases, _)| leases)
 }
 
-/// Returns up to `rows_max` rows with job numbers above `after`, and the last of those numbers.
+/// Returns up to `rows_max` rows whose `job_no` is above `after`, and the last `job_no` that was read.
 pub(crate) fn load_page(
     conn: &Connection,
     mut after: i64,
@@ -100,7 +100,7 @@ pub(crate) fn changed_since(conn: &Connection, since: Timestamp) -> rusqlite::Re
     rows.collect()
 }
 
-/// Inserts and returns the row of a new job, with the next free job number.
+/// Inserts and returns the row of a new job, with the next free `job_no`.
 pub(crate) fn insert(
     conn: &Connection,
     job_id: JobId,
@@ -137,9 +137,8 @@ pub(crate) fn job_bytes(conn: &Connection, job_no: i64) -> rusqlite::Result<u64>
     conn.prepare_cached(sql)?.query_row([job_no], |row| row.get(0))
 }
 
-/// Updates the row if its epoch and last sequence number still equal `before`, and adds `bytes` to the job's
-/// size. Returns `false` otherwise. This is the final fencing check, inside the transaction that writes the
-/// frames.
+/// Updates the row if its epoch and last sequence number still equal `before`, and adds `bytes` to the job's size. Returns
+/// `false` otherwise. This is the final fencing check, and runs in the transaction that writes the frames.
 pub(crate) fn update(
     conn: &Connection,
     lease: &LeaseRow,

@@ -16,8 +16,8 @@ pub struct StoreOptions {
     pub readers_max: usize,
     /// Size of the write-ahead log that triggers a checkpoint. A larger value makes the pauses longer but rarer.
     pub checkpoint_bytes: u64,
-    /// Time for which the projector lets changes accumulate if no reader is waiting, so that it does not compete with a
-    /// burst of appends. This delay never affects readers in this process.
+    /// How long the projector lets changes accumulate while no reader is waiting, so that it does not compete with a burst
+    /// of appends. This delay never affects readers in this process.
     pub project_linger: Duration,
     /// Maximum size of the journal database, above which the disk counts as full. `None` sets no limit.
     pub database_bytes_max: Option<u64>,

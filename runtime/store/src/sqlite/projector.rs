@@ -1,8 +1,8 @@
 //! The projector thread, which applies committed frames to the query tables.
 //!
-//! It gets new frames from the writer while it keeps up, and reads them from the journal otherwise. It stores one
-//! cursor per job, in the same transaction as the rows. It can therefore stop at any moment, lag, or lose its file, and
-//! only has to resume from the cursors.
+//! It works in rounds, each of which projects one batch of pending jobs. It gets new frames from the writer while it keeps
+//! up, and reads them from the journal otherwise. It stores one cursor per job, in the same transaction as the rows. It can
+//! therefore stop at any moment, lag, or lose its file, and only has to resume from the cursors.
 //!
 //! A read in this process waits until the rows that it needs are projected, which gives read-your-writes consistency. A
 //! memo lookup waits only if another job has just finished work under that key. If the projector fails because its file
@@ -30,22 +30,20 @@ use crate::sqlite::leases::{self, LeaseRow, ListedLease};
 use crate::sqlite::{clean_shutdown, frames, schema, views};
 use crate::tail::{AppendedFrame, TailCache};
 
-/// Number of frames after which a transaction is committed. Also the maximum number of frames of one job in a
-/// transaction.
+/// A transaction is committed after this many frames. It also holds at most this many frames of any one job.
 const ROUND_FRAMES_MAX: u64 = 20_000;
 
-/// Number of pending frames at which the projector stops waiting for more and starts a round.
+/// Number of pending frames at which the projector stops waiting for more and starts projecting.
 const EAGER_FRAMES: u64 = 10_000;
 
 /// Soft limit on the memory of buffered frames: the frame that crosses it is still buffered. At half of this limit, the
-/// projector stops waiting for more frames and starts a round.
+/// projector stops waiting for more frames and starts projecting.
 const BUFFERED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Maximum total number of tasks in the folds cached between rounds. An evicted job is folded again from its first
-/// frame.
+/// Maximum total number of tasks in the cached `JobFold` values. An evicted job is folded again from its first frame.
 const CACHED_TASKS_MAX: usize = 100_000;
 
-/// Maximum number of folds cached between rounds.
+/// Maximum number of cached `JobFold` values.
 const CACHED_JOBS_MAX: usize = 1_024;
 
 /// Minimum time for which an unused fold stays cached.
@@ -66,7 +64,7 @@ const OPEN_CHECK_BYTES_MAX: u64 = 8 * 1024 * 1024;
 pub(crate) enum ReadScope {
     Job(JobId),
     All,
-    /// The memos under `key`, from every job except `asker`.
+    /// The memos under `key` from all jobs except `asker`.
     Memo {
         asker: JobId,
         key: Digest,
@@ -103,7 +101,7 @@ struct ProjectorQueueState {
     /// New frames of the pending jobs, up to the memory limit.
     buffered: HashMap<JobId, Vec<AppendedFrame>>,
     buffered_bytes: usize,
-    /// The jobs of the current round.
+    /// The jobs that are being projected now.
     working: Vec<JobId>,
     /// The memos changed by the jobs in `pending` and in `working`, in that order.
     memos: [ChangedMemos; 2],
@@ -111,10 +109,10 @@ struct ProjectorQueueState {
     failed_jobs: BTreeSet<JobId>,
     waiters: Vec<oneshot::Sender<()>>,
     scrubs: Vec<ScrubRequest>,
-    /// Scrubs requested before the current round started. They run after the round, which deletes the rows
-    /// that they must erase.
+    /// Scrubs that were requested before the current batch of jobs was started. They run after the batch, because it deletes
+    /// the rows that they must erase.
     due_scrubs: Vec<ScrubRequest>,
-    /// Whether the last round failed. If so, readers do not wait for the next one.
+    /// Whether the last batch failed to project. If so, readers do not wait for the next one.
     is_failing: bool,
     closing: bool,
     dead: bool,
@@ -217,7 +215,7 @@ impl ProjectorQueue {
         waiting.await.is_ok() && self.is_reliable(scope)
     }
 
-    /// Waits until the projector has completed a round. Returns `false` if rounds are failing or its thread has exited.
+    /// Waits until the projector has completed a batch of jobs. Returns `false` if it is failing or its thread has exited.
     pub(crate) async fn wait_for_round(&self) -> bool {
         let round = {
             let mut state = self.lock();
@@ -256,7 +254,7 @@ impl ProjectorQueue {
         Some(self.subscribe(&mut state))
     }
 
-    /// Returns a receiver that resolves after the next round. It fails if rounds fail or the thread ends.
+    /// Returns a receiver that resolves after the next batch of jobs is projected. It fails if the projector fails or exits.
     fn subscribe(&self, state: &mut ProjectorQueueState) -> oneshot::Receiver<()> {
         let (tx, rx) = oneshot::channel();
         if !state.is_failing {
@@ -281,7 +279,8 @@ impl ProjectorQueue {
         !state.is_idle()
     }
 
-    /// Waits for the next round, and returns its jobs and waiters. Returns `None` when the thread should exit.
+    /// Waits for the next batch, and returns its jobs and the readers that wait for it. Returns `None` when the thread
+    /// should exit.
     fn next_round(&self) -> Option<(Vec<JobId>, Vec<oneshot::Sender<()>>)> {
         let mut state = self.lock();
         while state.is_idle() {
@@ -323,7 +322,7 @@ impl ProjectorQueue {
         }
     }
 
-    /// Requeues the jobs of a failed round, and releases all readers. Returns whether the previous round failed too.
+    /// Requeues the jobs of a failed batch, and releases all readers. Returns whether the previous batch failed too.
     fn fail_round(&self) -> bool {
         let mut state = self.lock();
         let jobs = std::mem::take(&mut state.working);
@@ -408,8 +407,8 @@ impl Projector {
         })
     }
 
-    /// Runs until the queue is closed. Returns the connection, for writing the clean-shutdown marker, if the
-    /// tables are complete and too large to be checked at each start.
+    /// Runs until the queue is closed. If the tables are complete and too large to be checked at each start, returns the
+    /// connection so that the caller can write the clean-shutdown marker.
     pub(crate) fn run(mut self) -> Option<Connection> {
         let _ending = ProjectorExitGuard(Arc::clone(&self.inbox));
         while let Some((jobs, waiters)) = self.inbox.next_round() {
@@ -562,7 +561,7 @@ fn is_idle_too_long(tasks: usize, idle: Duration) -> bool {
     idle >= CACHE_IDLE_MIN.max(CACHE_IDLE_PER_TASK.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX)))
 }
 
-/// Whether this many folds, with this many tasks in total, exceed the cache limits. A single job may be of any size.
+/// Whether this many folds, with this many tasks in total, exceed the cache limits. A single fold never exceeds them.
 const fn exceeds_cache_limits(jobs: usize, tasks: usize) -> bool {
     jobs > CACHED_JOBS_MAX || (jobs > 1 && tasks > CACHED_TASKS_MAX)
 }
@@ -580,7 +579,7 @@ impl Drop for ProjectorExitGuard {
 struct JobProjection {
     fold: JobFold,
     delta: ProjectionDelta,
-    /// The last frame already in the tables. Frames up to it only rebuild the fold.
+    /// The last frame that is already in the tables. Frames up to it are replayed only to rebuild the fold.
     cursor: Option<views::ProjectionCursor>,
     frames: u64,
     diverged: bool,

@@ -20,7 +20,7 @@ use crate::sqlite::options::StoreOptions;
 /// The journal's schema version.
 pub(crate) const JOURNAL_FORMAT: u32 = formats::JOURNAL.supported;
 
-/// Number of low bits of a frame's key that hold its sequence number. The higher bits hold the job number.
+/// Number of low bits of a frame's key that hold its sequence number. The higher bits hold the job's `job_no`.
 pub(crate) const SEQ_BITS: u32 = 32;
 
 /// How long to wait for a locked database. Readers in another process may hold a lock briefly.

@@ -49,10 +49,10 @@ pub(crate) enum SweepBatch {
     Frames {
         keys: Range<i64>,
         referenced: Vec<Digest>,
-        /// The job number, if these are the job's last frames.
+        /// The job's `job_no`, if these are its last frames.
         completed_job: Option<i64>,
     },
-    /// Blobs that removed jobs referenced, each with whether another journal still references it.
+    /// Blobs that removed jobs referenced. The flag says whether another journal still references the blob.
     Blobs(Vec<(Digest, bool)>),
 }
 
@@ -129,14 +129,14 @@ pub(crate) fn has_pending_work(conn: &Connection) -> rusqlite::Result<bool> {
 pub(crate) struct Sweep {
     conn: Connection,
     scanner: BlobRefScanner,
-    /// Numbers of the removed jobs whose frames still exist. Jobs removed after the sweep has started are left for the
-    /// next one.
+    /// The `job_no` of each removed job whose frames still exist. Jobs removed after this sweep started are left for the
+    /// next.
     removed: Vec<i64>,
     has_scanned: bool,
     freed: ReclaimedStorage,
 }
 
-/// A run of consecutive frames.
+/// A page of consecutive frames.
 struct SweepPage {
     keys: Range<i64>,
     referenced: Vec<Digest>,
@@ -227,8 +227,8 @@ impl Sweep {
         Ok(self.freed)
     }
 
-    /// Finds the candidate blobs that no journal outside `without` references, and sums their sizes. Fails if a journal
-    /// cannot be read completely, so that no blob is deleted.
+    /// Finds the candidate blobs that no journal references, ignoring the jobs in `without`, and sums their sizes. Fails if
+    /// a journal cannot be read completely, so that no blob is deleted.
     fn find_unreferenced(&mut self, without: &BTreeSet<i64>) -> Result<(), StoreError> {
         let released = "INSERT OR IGNORE INTO unnamed SELECT digest FROM released";
         self.conn.execute(released, []).map_err(temp_table_failure)?;
@@ -340,7 +340,7 @@ pub(crate) struct BlobRefScanner {
     folder: Arc<BlobFolder>,
     /// The digests of each bundle's files, by the bundle's digest.
     bundles: BTreeMap<Digest, Vec<Digest>>,
-    /// Chain links already returned with all their predecessors, which are not followed again.
+    /// Blobs of a chain that were already returned together with all their predecessors. They are not followed again.
     visited_links: HashSet<Digest>,
 }
 
@@ -358,8 +358,8 @@ impl BlobRefScanner {
         self.visited_links.clear();
     }
 
-    /// Returns the blobs that a frame references: its events' blobs, the unvisited links of their chains, and a
-    /// submitted job's bundle with its files.
+    /// Returns the blobs that a frame references: its events' blobs, and any unvisited predecessors in their blob chains.
+    /// For a job's submission, also returns the bundle and its files.
     pub(crate) fn referenced_blobs(
         &mut self,
         events: &[JobEvent],
@@ -421,8 +421,8 @@ impl BlobRefScanner {
     }
 }
 
-/// Turns a `TooNew` error into `Corrupt` unless the job's hash chain confirms it. A sweep checks no hashes, and a
-/// flipped bit can look like a new event type.
+/// Turns a `TooNew` error into `Corrupt` unless the job's hash chain is intact up to the newer frame. This is needed because
+/// a sweep checks no hashes, and a flipped bit can look like a new event type.
 fn confirm_too_new(conn: &Connection, job_no: i64, error: StoreError) -> StoreError {
     if !matches!(error, StoreError::TooNew { .. }) {
         return error;

@@ -130,8 +130,8 @@ pub(crate) fn has_current_schema(conn: &Connection) -> bool {
     user_version(conn).is_ok_and(|format| format == VIEWS_FORMAT)
 }
 
-/// Deletes a job's rows. The caller must hold a transaction, because rows left without their cursor would never be
-/// found again.
+/// Deletes a job's rows. The caller must hold a transaction, because rows that outlived the job's `ProjectionCursor` would
+/// never be found again.
 pub(crate) fn delete_job(conn: &Connection, job_id: JobId) -> rusqlite::Result<()> {
     for (hour, tenant, old) in hourly_costs(conn, job_id, Timestamp(0))? {
         change_total(conn, hour, &tenant, old, ModelCosts::default())?;
@@ -494,7 +494,7 @@ pub(crate) fn tenant_costs(row: &rusqlite::Row<'_>) -> rusqlite::Result<(TenantI
     Ok((tenant, parse_json_column(row, 1)?))
 }
 
-/// Counts the unfinished jobs, other than child jobs. The query names its index, because `SQLite` would otherwise look
+/// Counts the unfinished jobs, other than child jobs. The query specifies its index, because `SQLite` would otherwise look
 /// up each job's row.
 pub(crate) fn open_jobs(conn: &Connection) -> rusqlite::Result<OpenJobs> {
     let sql = "SELECT tenant, reason, count(*) FROM jobs INDEXED BY open_jobs
@@ -534,7 +534,6 @@ pub(crate) fn tenants(conn: &Connection) -> rusqlite::Result<BTreeSet<TenantId>>
         .collect()
 }
 
-/// Serializes a value for a JSON column.
 pub(crate) fn to_json<T: Serialize>(value: &T) -> rusqlite::Result<String> {
     serde_json::to_string(value).map_err(|error| rusqlite::Error::ToSqlConversionFailure(Box::new(error)))
 }

@@ -42,7 +42,8 @@ mod group;
 /// Idle time after which the writer checkpoints its log.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum number of consecutive yields while the writer expects more appends. They take some tens of microseconds.
+/// Maximum number of times in a row that the writer's thread yields while it expects more appends. Together these yields
+/// take some tens of microseconds.
 const GATHER_YIELDS_MAX: u32 = 64;
 
 /// Maximum number of cached journal heads.
@@ -51,7 +52,7 @@ const CACHED_HEADS_MAX: usize = 4_096;
 /// Bytes that a commit writes in addition to its rows: the pages of the lease rows, and interior B-tree pages.
 const COMMIT_OVERHEAD_BYTES: u64 = 4 * 4096;
 
-/// Bytes of the last page of a job's frames, which is rewritten by every commit that appends to the job.
+/// The size of the last page of a job's frames. Every commit that appends to the job rewrites that page.
 const JOB_OVERHEAD_BYTES: u64 = 4096;
 
 /// An append that is ready to be written.
@@ -290,8 +291,8 @@ impl JournalWriter {
         Ok((writer, handle))
     }
 
-    /// Runs until the queue is closed or a write fails. Returns the connection so that it can be closed after all
-    /// others, because the last one to close deletes the log file.
+    /// Runs until the queue is closed or a write fails. Returns the connection, so that the caller can close it last. The
+    /// order matters because the last connection to close deletes the write-ahead log.
     pub(crate) fn run(mut self) -> Connection {
         let ended = self.run_loop();
         self.projector.close();
@@ -491,7 +492,7 @@ impl JournalWriter {
     }
 }
 
-/// Whether a group of this size should wait for more commands, after `turns` yields without any.
+/// Whether a group of this size should wait for more commands, after `turns` yields that brought none.
 const fn expects_more(size: usize, last_size: usize, turns: u32) -> bool {
     size < last_size && turns < GATHER_YIELDS_MAX
 }

@@ -49,8 +49,8 @@ const CREDIT_MIN: f64 = 0.1;
 /// A lesson is shown to at least this share of the tasks that it matches, unless it is quarantined.
 const MATCH_SHARE_MIN: f64 = 0.25;
 
-/// A lower bound that replaces `MATCH_SHARE_MIN` for a lesson that matches many tasks of its kind and sometimes succeeds.
-/// With the usual minimum, proving such a lesson harmful would cost many tasks.
+/// The minimum share falls as low as this for a lesson that matches many tasks of its kind and sometimes succeeds. With
+/// `MATCH_SHARE_MIN`, proving such a lesson harmful would cost many tasks.
 const GENERAL_SHARE_MIN: f64 = 0.03;
 
 /// Maximum odds of withholding a lesson whose runs fail more often than is typical for the scope. A proven gain

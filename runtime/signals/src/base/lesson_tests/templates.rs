@@ -17,7 +17,7 @@ fn prose(seed: usize, bytes: usize) -> String {
 }
 
 impl Agent {
-    /// Returns an agent from which no lesson is withheld without a reason.
+    /// Returns an agent with no control group and no randomly withheld lessons.
     fn unaudited() -> Self {
         let mut agent = Self::new(1);
         agent.base.store.params.control_share = 0.0;

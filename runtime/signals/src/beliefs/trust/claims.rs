@@ -53,6 +53,7 @@ impl ClaimTable {
         }
     }
 
+    /// Returns the origins, sorted.
     pub fn origins(&self) -> &[FactOrigin] {
         &self.origins
     }

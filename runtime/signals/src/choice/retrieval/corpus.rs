@@ -10,7 +10,7 @@ use super::vectors::Sketch;
 use super::{DocumentId, IndexedSignal, SearchQuery, SnapshotMask, Vector, words};
 use crate::choice::sanitize;
 
-/// Code of up to this many bytes is too short to dilute its task; see `dilutes`.
+/// A code lesson of up to this many bytes is too short to drown out its task's terms; see `dilutes_task`.
 const SHORT_LESSON_BYTES: usize = 80;
 
 /// An indexed text: a lesson, or a task that taught it.
@@ -18,11 +18,11 @@ const SHORT_LESSON_BYTES: usize = 80;
 pub(super) struct IndexedDocument {
     pub(super) id: DocumentId,
     pub(super) entry: IndexedSignal,
-    /// The author's node. Together with `source`, a hash of the lesson's source, it identifies the writer.
+    /// The ID of the author's node. This and `source` (a hash of the lesson's source) together identify the writer.
     pub(super) node: u64,
     pub(super) source: u32,
-    /// Whether the lesson requires task attributes. Copied here because a query checks many lessons that it never
-    /// reads.
+    /// Whether the lesson requires task attributes. It is copied here so that a query can check many lessons without reading
+    /// them.
     pub(super) is_conditional: bool,
     /// The tenant and the text of the task, if this is a task document.
     pub(super) task: Option<(u128, Box<str>)>,
@@ -65,9 +65,9 @@ impl IndexedDocument {
     }
 }
 
-/// Whether a lesson is an example or long code, whose terms would drown out those of its task if both were
-/// one document. Prose is indexed together with its task: it shares words with the tasks that it fits, which
-/// distinguishes it from a lesson based on wrong feedback.
+/// Whether a lesson is an example or long code, whose terms would drown out those of its task if both were one document. A
+/// prose lesson is indexed together with its task, because it shares words with the tasks that it fits. Those words
+/// distinguish it from a lesson based on wrong feedback.
 pub(super) fn dilutes_task(lesson: &str, task: &str) -> bool {
     let is_word = |token: &&str| {
         let word = token.trim_matches(|c: char| c.is_ascii_punctuation());
@@ -83,8 +83,8 @@ pub(super) fn dilutes_task(lesson: &str, task: &str) -> bool {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Corpus {
     pub(super) documents: Vec<Option<IndexedDocument>>,
-    /// The length normalization by slot: the inverse square root of the number of terms. Separate from the documents,
-    /// because a query reads all of them.
+    /// The length normalization of each slot: the inverse square root of its number of terms. It is stored apart from the
+    /// documents, because a query reads the values of all slots.
     pub(super) scales: Vec<f32>,
     /// The sketch of each slot's embedding. Empty until a document has one.
     pub(super) sketches: Vec<Option<Sketch>>,

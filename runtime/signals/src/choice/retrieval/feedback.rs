@@ -19,7 +19,7 @@ const FEEDBACK_WEIGHT: f64 = 0.8;
 const PRIOR_HITS: f64 = 0.3;
 const PRIOR_SUCCESSES: f64 = 2.0;
 
-/// Maximum number of the kind's other tasks whose feedback is read.
+/// Maximum number of other tasks of the same kind whose feedback is read.
 const SAMPLE_TASKS: usize = 256;
 
 /// IDF smoothing: the number of pseudo-documents without the word, as in the keyword search.
@@ -30,8 +30,8 @@ const SMOOTHING: f64 = 50.0;
 pub type FeedbackLookup<'a> = &'a dyn Fn(DocumentId) -> Vec<u32>;
 
 impl SignalIndex {
-    /// Returns the lesson's stored task that is closest to the successful `task`, and the counts to add to its
-    /// [`FeedbackLookup`].
+    /// Finds the lesson's stored task that is closest to the successful `task`. Returns its ID, and the counts to add to its
+    /// feedback (see [`FeedbackLookup`]).
     pub fn feedback_counts(
         &self,
         lesson: &Signal,
@@ -58,7 +58,7 @@ impl SignalIndex {
     }
 }
 
-/// Rescores the matches that have task words, using their feedback and that of a sample of other tasks, and sorts all
+/// Rescores the matches that have `task_words`, using their own feedback and that of a sample of other tasks. Then sorts all
 /// matches again.
 pub(super) fn rerank(
     matches: &mut [(&IndexedDocument, f64)],

@@ -1,5 +1,5 @@
-//! The lessons of one scope, partitioned by visibility. A query reads only the partitions that it may see, so other
-//! tenants' lessons affect neither its time nor its statistics.
+//! The lessons of one scope, partitioned by visibility. A query reads only the partitions that it may see, so other tenants'
+//! lessons affect neither its run time nor its statistics.
 
 use std::collections::BTreeMap;
 use std::iter::{from_fn, once};
@@ -11,13 +11,13 @@ use anthill_contracts::knowledge::signal::{FactOrigin, Signal, Visibility};
 use super::corpus::{Corpus, IndexedDocument};
 use super::{DocumentId, IndexedSignal, SearchQuery};
 
-/// A claim of a lesson, with its node zeroed unless the node determines its visibility.
+/// The origin and visibility of a lesson's claim. The node ID is zeroed unless the visibility depends on it.
 type PartitionClaim = (FactOrigin, Visibility);
 
-/// The corpora of a scope, by the claims of their lessons.
+/// The corpora of a scope. Lessons that have the same claims share a corpus.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LessonPartitions {
-    /// Copy-on-write: shared with the copies for reports, so that a write during a report copies at most one corpus.
+    /// Each corpus is shared with the copies made for reports, so a write during a report clones at most one corpus.
     corpora: BTreeMap<Vec<PartitionClaim>, Arc<Corpus>>,
 }
 

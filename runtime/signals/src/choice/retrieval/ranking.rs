@@ -28,8 +28,8 @@ pub const CANDIDATES_MAX: usize = 32;
 const PER_WRITER_MAX: usize = CANDIDATES_MAX / 2;
 const PER_NODE_MAX: usize = CANDIDATES_MAX * 3 / 4;
 
-/// Maximum number of documents per lesson that are scored exactly. `UNUSABLE_MAX` limits the results whose
-/// lessons are out of use.
+/// Maximum number of documents per lesson that are scored exactly. `UNUSABLE_MAX` limits the documents of lessons that are
+/// out of use.
 const PER_LESSON_MAX: usize = 4;
 const UNUSABLE_MAX: usize = 4;
 
@@ -47,8 +47,8 @@ const TEMPLATE_MATCHES_MAX: usize = 2;
 /// The relevance of a template-only match, which is just enough to get credit for the outcome.
 const WEAK_RELEVANCE: f64 = 0.14;
 
-/// If the tasks that share a template have at most this many distinct answers or lessons, the template may be
-/// one recurring task, whose answer has changed or was once wrong.
+/// If the tasks that share a template have at most this many distinct answers or lessons, they may all be one recurring
+/// task. Its answer may have changed, or may once have been wrong.
 const RECURRING_ANSWERS_MAX: usize = 2;
 
 /// The number of top matches that can corroborate another match. `CORROBORATION` is their total weight.
@@ -186,7 +186,8 @@ impl<'a> LessonSearch<'a> {
         (weighted, closest)
     }
 
-    /// Returns a sample of the kind's tasks, or of its lessons if it has few tasks, since a lesson may quote its task.
+    /// Returns a sample of the stored tasks of the query's kind. If there are few, samples the lessons instead, because a
+    /// lesson may quote its task.
     fn sample_documents(&self, query: &SearchQuery<'_>) -> Vec<&'a IndexedDocument> {
         let tasks = self.corpora.iter().flat_map(|visible| visible.tasks(query));
         let mut examples: Vec<&IndexedDocument> = tasks.take(EXAMPLES_MAX).collect();

@@ -12,7 +12,7 @@ use super::corpus::IndexedDocument;
 use super::{Vector, words};
 use crate::choice::{email, sanitize};
 
-/// Maximum number of documents sampled from a kind.
+/// Maximum number of documents that are sampled from one kind of task.
 pub(super) const EXAMPLES_MAX: usize = 32;
 
 /// Minimum sample size for detecting template words. In a smaller sample, a common word may just be the topic of the
@@ -25,8 +25,8 @@ const PASSAGE_BYTES_MIN: usize = 100;
 /// The length of the shingles by which texts are compared.
 const SHINGLE_BYTES: usize = 24;
 
-/// Within this many bytes of a long task's elided middle, a match in any one sample marks text as template,
-/// because the position of the elision varies between tasks.
+/// Near the omitted middle of a long task, text counts as template if any one sample contains it, because the omission
+/// starts at a different position in each task. This is the size of that margin, in bytes.
 const ELISION_MARGIN_BYTES: usize = 300;
 
 /// Minimum number of words outside the template for a task to have its own topic. Fewer may be only a number, a name or
@@ -53,8 +53,8 @@ pub(super) struct TaskTemplate {
 }
 
 impl TaskTemplate {
-    /// Detects the template in `task`, a task's excerpt, which is dereferenced only if necessary so that it
-    /// can be lazy. `examples` are sampled documents of the task's kind.
+    /// Detects the template in a task's excerpt. `task` is dereferenced only if necessary, so it can be computed lazily.
+    /// `examples` are sampled documents of the task's kind.
     pub(super) fn find(
         task: &impl Deref<Target = String>,
         terms: &[u32],
@@ -118,8 +118,8 @@ impl TaskTemplate {
         (2 * (document.terms.len() - own.len()) >= self.terms.len()).then_some(own)
     }
 
-    /// Returns the documents that contain at least 80 % as much of the template as the document that contains
-    /// the most. The others share only a prompt around it.
+    /// Returns the documents that contain at least 80 % as many template terms as the best-matching document. The other
+    /// documents share only the prompt around the template.
     pub(super) fn containing_documents<'a>(
         &self,
         documents: &[&'a IndexedDocument],
@@ -191,8 +191,8 @@ fn distinct_tasks<'a>(closest: &[&'a IndexedDocument]) -> Vec<&'a str> {
     samples
 }
 
-/// Returns, for each byte of the task, whether it is shared: part of a long passage that several samples
-/// contain, of text that most samples contain, or of an e-mail signature that any sample contains.
+/// Returns whether each byte of the task is shared with the samples. Shared text is a long passage that several samples
+/// contain, any text that most samples contain, or an e-mail signature that any sample contains.
 fn shared_passages(task: &str, samples: &[&str]) -> Vec<bool> {
     if samples.len() < 2 && email::signature_ranges(task).next().is_none() {
         return vec![false; task.len()];

@@ -7,8 +7,8 @@ use super::{SearchQuery, SnapshotMask, Vector};
 /// sketches.
 const EXACT_VECTORS_MAX: usize = 2048;
 
-/// A corpus, and the sorted slots of the documents that are hidden from the query. These are also excluded from all
-/// statistics.
+/// A corpus, and the sorted slots of the documents that are hidden from the query. Hidden documents are also excluded from
+/// all statistics.
 pub(super) struct VisibleCorpus<'a> {
     pub(super) corpus: &'a Corpus,
     pub(super) hidden_slots: Vec<u32>,
@@ -50,8 +50,8 @@ impl<'a> VisibleCorpus<'a> {
                 .count()
     }
 
-    /// Returns the documents that may match, each with an estimate of its similarity. The two term counts are for the
-    /// task's template and for its remaining text.
+    /// Returns the documents that may match, each with an estimate of its similarity. `template_terms` and `own_terms` are
+    /// the numbers of terms in the task's template and in its remaining text.
     pub(super) fn estimate_similarities(
         &self,
         weights: &[(u32, f32)],
@@ -94,8 +94,8 @@ impl<'a> VisibleCorpus<'a> {
             .collect()
     }
 
-    /// Adds the embedding cosine to the scores of the promising documents. For a document without one, the keyword
-    /// score counts twice.
+    /// Adds the embedding cosine to the scores of the promising documents. If a document has no embedding, its keyword score
+    /// counts twice.
     fn add_cosines(&self, scores: &mut [f32], query: &SearchQuery<'_>, hidden: &SnapshotMask) {
         let Some(estimator) = query.vector.map(Vector::cosine_estimator) else {
             return;
@@ -119,8 +119,8 @@ impl<'a> VisibleCorpus<'a> {
     }
 }
 
-/// Returns the cosine between the embeddings of a document and a task, floored at 0, if both have one from the same
-/// model.
+/// Returns the cosine between the embeddings of a document and a task, floored at 0. Returns `None` unless both have an
+/// embedding from the same model.
 pub(super) fn cosine(
     document: &IndexedDocument,
     query: &SearchQuery<'_>,

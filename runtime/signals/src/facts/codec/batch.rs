@@ -69,7 +69,7 @@ pub struct BatchEncoder<'a> {
 }
 
 impl<'a> BatchEncoder<'a> {
-    /// Starts a batch. `common` is a sorted list of origins that the reader also has. It may be empty.
+    /// Starts a batch. `common` is a sorted list of origins that the decoding node also has. It may be empty.
     pub fn new(common: &'a [FactOrigin]) -> Self {
         Self {
             common,

@@ -13,7 +13,7 @@ use super::{FactDecodeError, WIDE_TENANT_VERSION};
 #[derive(Debug, Clone, Copy)]
 pub struct ByteReader<'a> {
     rest: &'a [u8],
-    /// Whether tenant numbers take 4 bytes.
+    /// Whether tenant IDs take 4 bytes.
     has_short_tenants: bool,
 }
 
@@ -118,7 +118,7 @@ impl<'a> ByteReader<'a> {
         Ok(count)
     }
 
-    /// Reads a tenant number. A legacy 32-bit number is only zero-extended; see [`crate::facts::legacy_tenants`].
+    /// Reads a numeric tenant ID. A legacy 32-bit ID is only zero-extended; see [`crate::facts::legacy_tenants`].
     pub fn tenant(&mut self) -> Result<u128, FactDecodeError> {
         if self.has_short_tenants {
             return Ok(u32::from_be_bytes(self.array()?).into());

@@ -31,8 +31,8 @@ pub(crate) const PARENTS_MAX: usize = 4;
 /// The largest debiased outcome, as a fraction. It is 4/3 at the highest label noise of 20 %.
 const OUTCOME_MAX: (i64, i64) = (4, 3);
 
-/// The limit on the magnitude of one advantage, which is an outcome minus a baseline minus the gains of at most eight
-/// other signals.
+/// Maximum magnitude of one advantage. An advantage is an outcome minus a baseline, minus the gains of at most eight other
+/// signals.
 const ADVANTAGE_MAX: i64 = 16;
 
 /// The tolerance for rounding errors. Sums lose up to one bit each time that they are decayed.

@@ -23,7 +23,7 @@ pub const EXTENSION_CONTENT_BYTES_MAX: usize = 4_096;
 /// The first extension kind.
 const KIND_FIRST: u8 = 7;
 
-/// The last extension kind. The next byte value prefixes the rows that are not facts.
+/// The last extension kind. The next byte value is the key prefix of stored rows that are not facts.
 const KIND_LAST: u8 = 254;
 
 /// Kinds with this bit are evidence.

@@ -23,13 +23,13 @@ use crate::params::Params;
 pub enum Planted {
     /// The value with the later clock wins, whatever its stamp.
     MergeByWallClock,
-    /// What is merged is decayed to the time of its arrival.
+    /// Merged values are decayed to their arrival time.
     DecayInsideMerge,
-    /// A run is evidence for the signals that were born in it.
+    /// A run counts as evidence for the signals that it proposed.
     SelfCredit,
     /// A run is evidence for signals that its receipt does not show.
     WithoutExposure,
-    /// Two votes make a regime, however many could vote.
+    /// Two votes are a quorum for a new regime, regardless of the number of voters.
     QuorumOfTwo,
     /// A fact written after a tombstone brings back what it covers.
     TombResurrection,
@@ -46,12 +46,12 @@ impl Planted {
         Self::TombResurrection,
     ];
 
-    /// The first of `seeds` histories that shows something wrong, where the bug is planted.
+    /// Returns the first of `seeds` whose history fails the check when the bug is injected.
     pub fn hunt(self, seeds: Range<u64>) -> Option<u64> {
         self.first_wrong(true, seeds)
     }
 
-    /// The first history that the same hunt finds wrong without the bug.
+    /// Like `hunt`, but without injecting the bug.
     pub fn hunt_without(self, seeds: Range<u64>) -> Option<u64> {
         self.first_wrong(false, seeds)
     }
@@ -79,11 +79,10 @@ impl Planted {
     }
 }
 
-/// What a signal should be credited with: runs that showed it, and runs that withheld it.
+/// The expected credit for each signal: the number of runs that were shown it, and the number from which it was withheld.
 type Account = BTreeMap<SignalId, (u32, u32)>;
 
-/// Whether random runs leave exactly the evidence that their receipts speak of. Nothing fades here, so that runs can be
-/// counted.
+/// Whether random runs produce exactly the evidence that their receipts imply. Decay is off, so that runs can be counted.
 fn credits_fairly(bug: Option<SeededBug>, seed: u64) -> bool {
     let params = Params {
         slow_half_life_ms: 0,
@@ -134,7 +133,7 @@ fn credits_fairly(bug: Option<SeededBug>, seed: u64) -> bool {
     })
 }
 
-/// Some of six signals as a receipt names them: shown or withheld, now and then born in the very run.
+/// Picks some of six signals for a receipt. Each is shown or withheld, and a few were proposed by the run itself.
 fn chosen(dice: &mut Dice) -> Vec<CreditedSignal> {
     let picked = (0..6).filter(|_| dice.below(2) == 0).collect::<Vec<u64>>();
     let shown = picked.into_iter().map(|number| CreditedSignal {
@@ -154,7 +153,7 @@ fn enter(account: &mut Account, shown: &[CreditedSignal]) {
     }
 }
 
-/// Whether a third of the origins cannot make a fleet forget, and more than a third can.
+/// Whether a new regime needs the votes of more than a third of the origins, and passes with them.
 fn votes_fairly(is_of_two: bool, seed: u64) -> bool {
     let params = Params::default();
     let mut dice = Dice(seed);

@@ -114,7 +114,7 @@ pub(super) fn locate_value(name: &RedactionCandidate<'_>) -> Option<Range<usize>
     is_secret.then_some(start..start + value.len())
 }
 
-/// Returns whether a value is a placeholder that a shell, a template engine or the reader substitutes.
+/// Returns whether a value is a placeholder that a shell, a template engine or a human reader replaces.
 pub(super) fn is_template(value: &str) -> bool {
     static PATTERN: LazyLock<Regex> = LazyLock::new(|| {
         compile(r"^\\?(?:[$#%]?[{(<\[]|\$(?:[A-Z_][A-Z0-9_]*|[A-Za-z_:.]+|[0-9])$|%[A-Za-z_]+%?$|[xX*.…]+$)")

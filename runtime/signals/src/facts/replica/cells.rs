@@ -12,7 +12,7 @@ use super::copy_on_write::{CowMap, CowVec};
 use super::log::{LogItem, StreamLogs, btree_bytes_per_item};
 use crate::facts::fact::{CellKey, EvidenceCell, EvidenceSums, Stamp};
 
-/// Maximum number of origins with evidence at one key.
+/// Maximum number of origins with evidence for one `CellKey`.
 pub const ORIGINS_PER_KEY_MAX: usize = 4_096;
 
 /// Milliseconds are packed into 48 bits: enough until the year 10 889.
@@ -26,7 +26,7 @@ pub(super) struct PackedCell {
     fast_adv: i64,
     /// The time in 48 bits, followed by the regime and the harm count.
     time_and_counts: u64,
-    /// The stream's number in 24 bits, followed by the era.
+    /// The stream's index in `StreamLogs` (24 bits), followed by the era.
     stream_and_era: u32,
     total: u32,
     slow: [u32; 2],
@@ -83,7 +83,7 @@ impl PackedCell {
 struct CellSlot {
     key: CellKey,
     cells: Vec<PackedCell>,
-    /// A copy of each cell's stream number. Searching it touches a few cache lines instead of one per cell.
+    /// A copy of each cell's stream index. Searching it touches a few cache lines instead of one per cell.
     streams: Vec<u32>,
 }
 
@@ -93,7 +93,7 @@ pub(super) type CellPosition = Result<usize, usize>;
 /// The evidence cells of all signals.
 #[derive(Debug, Clone, Default)]
 pub(super) struct CellTable {
-    /// The slot of each key, which is faster to look up than in `by_signal`. Empty in a copy for reports.
+    /// Maps each key to its slot, for faster lookups than `by_signal` allows. Empty in a copy for reports.
     index: HashMap<CellKey, u32>,
     slots: CowVec<CellSlot>,
     free: Vec<u32>,
@@ -127,7 +127,6 @@ impl CellTable {
         keys
     }
 
-    /// Returns the number of cells.
     pub(super) const fn len(&self) -> usize {
         self.count
     }
@@ -166,7 +165,8 @@ impl CellTable {
         Some(cells[place].unpack(logs.at(cells[place].stream()).stream.inc))
     }
 
-    /// Finds the cell of a stream's origin in a slot. The cell may belong to another incarnation of that origin.
+    /// Searches a slot for the cell of the origin that writes `stream`. The cell may be from another incarnation of that
+    /// origin.
     pub(super) fn position(&self, slot: u32, stream: u32, logs: &StreamLogs) -> CellPosition {
         let held = &self.slots[slot as usize];
         match held.streams.iter().position(|number| *number == stream) {

@@ -51,7 +51,7 @@ impl Replica {
         *self.changes.fingerprint.insert(sum)
     }
 
-    /// Runs `change`, which returns whether it inserted `fact`, and updates the counts, the undo log and the
+    /// Runs `change`, which must return whether it inserted `fact`. Then updates the counts, the undo log and the
     /// fingerprint.
     pub(super) fn track_change(&mut self, fact: &Fact, change: impl FnOnce(&mut Self) -> bool) {
         let undo = self.undo_record_for(fact);

@@ -92,8 +92,8 @@ impl<T: StampedValue> OriginRegisters<T> {
         Some(&self.0[self.position(origin).ok()?])
     }
 
-    /// Merges an origin's value: the larger stamp wins, and on equal stamps the larger hash. Returns how the value
-    /// compared with the stored one.
+    /// Merges an origin's value. The larger stamp wins, and the larger hash breaks a tie. Returns how the value compared
+    /// with the stored one.
     pub(super) fn merge(&mut self, origin: FactOrigin, value: T) -> StampComparison {
         let held = match self.position(origin) {
             Ok(place) => &mut self.0[place].1,

@@ -1,5 +1,5 @@
-//! Chunked copy-on-write collections, so that cloning a replica does not stall its owner. A write copies only the chunk
-//! that it changes, and only while a clone shares it.
+//! Chunked copy-on-write collections, so that cloning a replica does not stall the actor that owns it. A write copies only
+//! the chunk that it changes, and only while a clone shares it.
 
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;

@@ -40,13 +40,13 @@ pub enum PreviousValue {
     Shortlist(Box<ExtensionFact>),
 }
 
-/// A subject, and the newest version for which its record applies.
+/// The key of an undo record: its subject, and the newest version to which the record applies.
 pub type RecordKey = (UndoSubject, u64);
 
 /// The undo log that makes pinned versions of a replica readable.
 #[derive(Debug, Clone, Default)]
 pub struct UndoLog {
-    /// The number of readers of each version.
+    /// The number of outstanding `pin` calls for each version.
     pins: BTreeMap<u64, usize>,
     records: BTreeMap<RecordKey, PreviousValue>,
     by_version: BTreeMap<u64, BTreeSet<UndoSubject>>,
@@ -82,7 +82,7 @@ impl UndoLog {
         }
     }
 
-    /// Returns whether a version has readers.
+    /// Returns whether a version is being kept readable.
     pub fn is_pinned(&self, version: u64) -> bool {
         self.pins.contains_key(&version)
     }
@@ -115,8 +115,8 @@ impl UndoLog {
         }
     }
 
-    /// Returns what was added to a scope tree after the version being read: the IDs of the signals and task
-    /// documents, and those of the documents with a newer embedding.
+    /// Returns what was added to a scope tree after the version being read. The first set holds the IDs of new signals and
+    /// task documents. The second holds the IDs of documents with a newer embedding.
     pub fn additions(&self, tree: ScopeId) -> (BTreeSet<SignalId>, BTreeSet<SignalId>) {
         let Some(version) = self.selected else {
             return Default::default();
@@ -173,7 +173,7 @@ impl UndoLog {
         }
     }
 
-    /// Returns the newest pinned version, if it has no record for this subject yet.
+    /// Returns the newest pinned version, unless that version already has an undo record for this subject.
     fn unrecorded_version(&self, subject: UndoSubject) -> Option<u64> {
         let (newest, _) = self.pins.last_key_value()?;
         self.first_record(subject, *newest..u64::MAX)
@@ -239,7 +239,7 @@ impl UndoSubject {
 }
 
 impl PreviousValue {
-    /// Returns the record for an entry that had this value, or `None` if changes to such values are not undone.
+    /// Converts an entry's value into an undo record. Returns `None` if the log does not track changes to such values.
     fn from_fact(value: Option<&Fact>) -> Option<Self> {
         match value {
             None => Some(Self::Absent),

@@ -30,7 +30,7 @@ pub(super) enum LogItem {
 #[derive(Debug, Clone)]
 pub(super) struct StreamLog {
     pub(super) stream: OriginStream,
-    /// The number by which cells refer to the stream.
+    /// The stream's index in `StreamLogs`, by which cells refer to it.
     pub(super) number: u32,
     /// The sequence number up to which all writes have been merged.
     pub(super) head: u64,
@@ -38,7 +38,7 @@ pub(super) struct StreamLog {
     pub(super) last_activity: u64,
     /// Whether this node writes the stream.
     pub(super) is_local: bool,
-    /// The sequence numbers before and after the latest gap that the local writer skipped.
+    /// The sequence numbers on either side of the latest range that the local writer skipped.
     pub(super) last_gap: (u64, u64),
     cells: BTreeMap<u64, u32>,
     other_entries: BTreeMap<u64, EntryKey>,
@@ -166,7 +166,7 @@ pub(super) const fn btree_bytes_per_item(item: usize) -> usize {
     (11 * item + 24).div_ceil(6)
 }
 
-/// The logs of all streams, by number and by stream ID.
+/// The logs of all streams, by index and by stream ID.
 #[derive(Debug, Clone, Default)]
 pub(super) struct StreamLogs {
     all: Vec<StreamLog>,
@@ -176,7 +176,7 @@ pub(super) struct StreamLogs {
 }
 
 impl StreamLogs {
-    /// Returns a stream's number, assigning one if necessary. Returns `None` if there are too many streams.
+    /// Returns a stream's index, assigning one if necessary. Returns `None` if there are too many streams.
     pub(super) fn intern(&mut self, stream: OriginStream) -> Option<u32> {
         if let Some(number) = self.number(stream) {
             return Some(number);
@@ -228,8 +228,8 @@ impl StreamLogs {
         Some(self.at_mut(number))
     }
 
-    /// Returns a stream's log, creating an empty one only while there are fewer than `IDLE_STREAMS_MAX` streams.
-    /// Streams without facts must not use up the capacity that facts need.
+    /// Returns a stream's log. Creates an empty one only while there are fewer than `IDLE_STREAMS_MAX` streams, because
+    /// streams without facts must not use up the capacity that facts need.
     pub(super) fn find_or_insert_idle(&mut self, stream: OriginStream, now: u64) -> Option<&mut StreamLog> {
         if self.number(stream).is_none() && self.numbers.len() < IDLE_STREAMS_MAX {
             let number = self.intern(stream)?;
@@ -247,7 +247,6 @@ impl StreamLogs {
         Some(number)
     }
 
-    /// Returns the log of the stream with this number.
     pub(super) fn at(&self, number: u32) -> &StreamLog {
         &self.all[number as usize]
     }
@@ -267,8 +266,8 @@ impl StreamLogs {
         come_to.map(|log| (log.stream, log.head)).collect()
     }
 
-    /// Drops the empty streams that have been inactive since `before`, if there are many streams. Their numbers stay
-    /// allocated until the replica is reloaded, because cells refer to streams by number.
+    /// Drops the empty streams that have been inactive since `before`, if there are many streams. Their indexes stay
+    /// allocated until the replica is reloaded, because cells refer to streams by index.
     pub(super) fn prune_idle(&mut self, before: u64) {
         if self.numbers.len() <= IDLE_STREAMS_MAX {
             return;

@@ -40,8 +40,8 @@ pub const PARKED_MAX: usize = 1_024;
 /// The source of a fact that is being merged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FactSource {
-    /// This node wrote the fact, or loaded it from its store. It is never parked: a future time means that the clock
-    /// has stepped back, and later writes must build on the fact.
+    /// This node wrote the fact, or loaded it from its store. The fact is merged even if it is future-dated, because that
+    /// means that the clock has stepped back, and later writes must build on the fact.
     Local,
     /// Another node sent the fact.
     Remote,
@@ -65,8 +65,8 @@ impl Replica {
         merged
     }
 
-    /// Merges a single fact, such as a pushed one. Earlier facts of its stream may still be missing, so the version
-    /// advances only if it is the next one.
+    /// Merges a single fact, such as a pushed one. Earlier facts of its stream may still be missing, so the version advances
+    /// only if this fact is the next in sequence.
     pub fn merge(&mut self, fact: impl Borrow<Fact>, now: u64) -> FactMergeOutcome {
         self.merge_from(FactSource::Remote, fact.borrow(), now)
     }
@@ -401,7 +401,7 @@ impl Replica {
             .collect()
     }
 
-    /// Returns whether a fact's tenant has evicted its signal since the fact was written.
+    /// Returns whether the tenant that wrote a fact has since evicted the fact's signal.
     fn is_evicted(&self, fact: &Fact) -> bool {
         let is_decision = matches!(fact, Fact::Other { other, .. } if [notes::EVICTION, notes::SUCCESSOR, PIN_KIND].contains(&other.kind));
         let evicted_at = subject(fact).and_then(|id| self.evicted_at(id, fact.origin().tenant));
@@ -497,9 +497,9 @@ const fn subject(fact: &Fact) -> Option<SignalId> {
     }
 }
 
-/// Whether any tombstone on an entry's origin covers the entry, whatever its reason. True for evidence, which
-/// is no longer trusted, and for extension facts, which this release may be unable to judge. Signals are
-/// retained for auditing.
+/// Whether an entry is removed when its origin gets a tombstone of any kind. Evidence is removed because it is no longer
+/// trusted, and extension facts are removed because this release may be unable to judge them. Signals are retained for
+/// auditing.
 const fn is_revoked_with_origin(entry: EntryKey) -> bool {
     entry.is_evidence() || matches!(entry, EntryKey::Other(..))
 }
@@ -539,7 +539,7 @@ fn is_well_formed(fact: &Fact) -> bool {
     }
 }
 
-/// The tolerated clock skew. Facts dated further ahead are parked: real clocks differ by seconds, forged times by
+/// The tolerated clock skew. Facts dated further ahead are buffered. Real clocks differ by seconds, and forged times by
 /// years.
 pub const FUTURE_MS_MAX: u64 = 60_000;
 
@@ -552,7 +552,7 @@ fn is_expired_outage(signal: &Signal, now: u64) -> bool {
     signal.body.is_outage() && now.saturating_sub(signal.created.0) > OUTAGE_RETENTION_MS
 }
 
-/// The number of live actions per tenant and scope tree at which agents can propose no more.
+/// Agents can propose no more actions once a tenant has this many live actions in a scope tree.
 pub const ACTIONS_PER_TREE_MAX: usize = 4_096;
 
 impl Replica {
@@ -688,9 +688,9 @@ impl Replica {
         scope_cells.chain(tombs).chain(signals).chain(others).collect()
     }
 
-    /// Rewinds the versions of the streams whose facts an expired tombstone excluded, so that those facts are
-    /// requested again: peers may have facts that were written after the tombstone. This node's own streams
-    /// are exempt, because rewinding them would hide its later writes from all peers.
+    /// Requests again the facts that an expired tombstone had excluded, by rewinding the versions of their streams. This is
+    /// needed because peers may have facts that were written after the tombstone. This node's own streams are not rewound,
+    /// because that would hide its later writes from all peers.
     fn rewind_excluded(&mut self, target: TombstoneTarget) {
         for (stream, least) in self.excluded_from.remove(&target).unwrap_or_default() {
             let log = self.logs.find_mut(stream).filter(|log| !log.is_local);

@@ -23,8 +23,8 @@ pub const SHORTLIST: u8 = 147;
 /// Marks a lesson that an agent proposed although no checker had seen its task.
 pub const UNCHECKED: u8 = 148;
 
-/// Removes the tenant's facts about a signal up to the note's time. Unlike a tombstone, it allows the signal to be
-/// learned again.
+/// Removes the facts about a signal that the tenant wrote up to the note's time. Unlike a tombstone, an eviction allows the
+/// signal to be learned again.
 pub const EVICTION: u8 = 149;
 
 /// Prevents the expiry of a lesson that is still shown but gets no outcomes.
@@ -49,8 +49,8 @@ pub const REJECTED_REPLY: u8 = 155;
 /// contained the word. The key is the hash of the task's document. The content has only counts, no words.
 pub const TERM_FEEDBACK: u8 = 156;
 
-/// Prompts peers to purge their database files, because an erasure has removed tasks while their lessons
-/// remain. The content is the time of the erasure.
+/// Tells peers to purge their database files after an erasure that removed tasks but left their lessons. The content is the
+/// time of the erasure.
 pub const ERASURE: u8 = 157;
 
 /// All kinds of notes.

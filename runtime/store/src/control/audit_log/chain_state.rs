@@ -18,7 +18,7 @@ use crate::journal::GENESIS;
 /// The name of the root, which is not a valid tenant name.
 pub const ROOT: &str = "*";
 
-/// Maximum number of findings in the root.
+/// Maximum number of violations that the root records.
 const FINDINGS_MAX: usize = 20;
 
 /// The stored state of a chain or of the root.
@@ -32,7 +32,7 @@ pub struct SealedState {
     pub seal: Vec<u8>,
 }
 
-/// The state of the root and of some or all chains, with the changes that a writer has to store.
+/// The state of the root and of some or all hash chains. It also tracks the changes that a writer must store.
 #[derive(Debug, Default)]
 pub struct AuditChains {
     root: RootState,
@@ -42,12 +42,12 @@ pub struct AuditChains {
     changed: BTreeSet<String>,
 }
 
-/// The ends of one chain.
+/// The two ends of one hash chain.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 struct ChainState {
-    /// Link of the last entry that retention removed, from which the oldest stored entry continues.
+    /// The chain hash of the last entry that retention removed. The oldest stored entry continues from it.
     anchor: Digest,
-    /// Link of the newest entry.
+    /// The chain hash of the newest entry.
     head: Digest,
     /// Number of entries ever appended.
     length: u64,
@@ -56,7 +56,7 @@ struct ChainState {
 /// The state of the log as a whole.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct RootState {
-    /// Number of the newest entry. Numbers are not reused after a removal.
+    /// Sequence number of the newest entry. Numbers are not reused after a removal.
     number: i64,
     /// Sum of the lengths of all chains.
     length: u64,
@@ -68,8 +68,8 @@ struct RootState {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct TamperFinding {
     flaw: String,
-    /// Time of the first entry appended after the finding. The affected rows' own times cannot be used,
-    /// because they may have been tampered with.
+    /// Time of the first entry appended after the violation was found. The affected rows' own times cannot be used, because
+    /// they may have been tampered with.
     until: Option<Timestamp>,
 }
 
@@ -95,7 +95,7 @@ impl AuditChains {
         ends
     }
 
-    /// Whether the stored root is missing or corrupt. If so, it is replaced by one with a finding about the loss.
+    /// Whether the stored root is missing or corrupt. If so, a new root replaces it and records the loss as a violation.
     pub const fn is_root_lost(&self) -> bool {
         self.stored_root.is_none()
     }
@@ -111,7 +111,7 @@ impl AuditChains {
         chains.chain(root).collect()
     }
 
-    /// Numbers an entry and links it to its chain. `highest` is the highest number among the stored entries.
+    /// Assigns an entry its sequence number and adds it to its hash chain. `highest` is the highest stored sequence number.
     pub fn append(&mut self, entry: &mut StoredAuditEntry, highest: i64) {
         entry.number = highest.max(self.root.number).saturating_add(1);
         self.link(entry);
@@ -120,7 +120,7 @@ impl AuditChains {
         }
     }
 
-    /// Links an already numbered entry to its chain.
+    /// Adds an entry that already has a sequence number to its hash chain.
     pub(crate) fn link(&mut self, entry: &mut StoredAuditEntry) {
         let name = entry.chain().to_owned();
         self.changed.insert(name.clone());
@@ -135,7 +135,7 @@ impl AuditChains {
         entry.link = chain.head.as_bytes().to_vec();
     }
 
-    /// Starts a verification at the anchors.
+    /// Starts a verification at the oldest stored entry of each chain.
     pub fn start_verification(&self) -> ChainVerifier {
         let anchors = self
             .chains
@@ -147,7 +147,7 @@ impl AuditChains {
         }
     }
 
-    /// Whether `walk` started at the current anchors, which means that no entry was removed since.
+    /// Whether the chains still start where `walk` started, which means that no entry was removed since.
     pub fn has_same_anchors(&self, walk: &ChainVerifier) -> bool {
         let anchor = |name| self.chains.get(name).map(|chain| &chain.anchor);
         walk.anchors
@@ -172,8 +172,8 @@ impl AuditChains {
         report
     }
 
-    /// Moves the anchors past the entries that `walk` visited, which are being removed. Records any violations among
-    /// them as findings.
+    /// Moves the start of each chain past the entries that `walk` visited, which are being removed. Records any violations
+    /// among those entries in the root.
     pub fn advance_anchors(&mut self, walk: ChainVerifier) {
         for (name, anchor) in walk.last_links {
             if let Some(chain) = self.chains.get_mut(&name) {
@@ -186,7 +186,7 @@ impl AuditChains {
         }
     }
 
-    /// Removes the findings older than `before`. `occupied` names the chains that have stored entries.
+    /// Removes the recorded violations older than `before`. `occupied` names the chains that have stored entries.
     pub fn expire(&mut self, before: Timestamp, occupied: &BTreeSet<String>) {
         let findings = &mut self.root.findings;
         findings.retain(|finding| finding.until.is_none_or(|until| until >= before));
@@ -206,7 +206,7 @@ impl AuditChains {
         }
     }
 
-    /// Records a violation as a finding. At `FINDINGS_MAX` it replaces the newest finding, which would have
+    /// Records a violation in the root. If the root already has `FINDINGS_MAX`, replaces the newest one, which would have
     /// expired no later than this one.
     fn record_finding(&mut self, flaw: String) {
         self.root.findings.truncate(FINDINGS_MAX - 1);

@@ -11,11 +11,11 @@ use crate::journal::GENESIS;
 /// Maximum number of violations that are described individually.
 const VIOLATIONS_MAX: usize = 100;
 
-/// Verifies the oldest entries of some chains, in the order of their numbers.
+/// Verifies the oldest entries of some hash chains, in order of sequence number.
 #[derive(Debug, Default)]
 pub struct ChainVerifier {
     pub(super) anchors: BTreeMap<String, Digest>,
-    /// The link of the last entry seen, by chain.
+    /// For each chain, the chain hash of the last entry seen.
     pub(super) last_links: BTreeMap<String, Digest>,
     /// The number of entries seen, and the violations found.
     pub(super) report: AuditLogReport,

@@ -1,4 +1,5 @@
-//! The backup file: a tar archive that starts with a manifest, followed by one line with the BLAKE3 hash of the archive.
+//! The backup file format: a tar archive whose first entry is a manifest. One line with the archive's BLAKE3 hash follows
+//! it.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Seek as _, SeekFrom, Write as _};
@@ -60,7 +61,7 @@ impl BackupManifest {
     pub const FORMAT: u32 = 1;
 }
 
-/// The one field that the manifests of all formats have.
+/// The only field that is common to all manifest formats.
 #[derive(Deserialize)]
 struct ManifestVersion {
     format: u32,

@@ -17,7 +17,7 @@ pub(super) const BUNDLES: &str = "bundles";
 /// The keys, certificates and members of the fleet.
 pub(super) const FLEET: &str = "fleet";
 
-/// Small files that either may be referenced by a database or are independent of all databases.
+/// Small files that are copied last. A database may refer to some of them, and the rest are independent of all databases.
 pub(super) const SETTINGS: [&str; 6] = [
     "admin.key",
     "has-limits",
@@ -42,8 +42,8 @@ pub(super) fn saved_entries() -> impl Iterator<Item = &'static str> {
     DATABASES.into_iter().chain(trees).chain(SETTINGS)
 }
 
-/// Returns the entries that a restore moves aside. They include write-ahead logs, because a leftover one would corrupt
-/// the restored database.
+/// Returns the entries that a restore moves aside. They include write-ahead logs, because a leftover log would corrupt the
+/// restored database.
 pub(super) fn replaced_entries() -> impl Iterator<Item = String> {
     let databases = DATABASES.into_iter().chain([VIEWS_FILE]);
     let files = databases.flat_map(|name| DATABASE_SUFFIXES.map(|suffix| format!("{name}{suffix}")));

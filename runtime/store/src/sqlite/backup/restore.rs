@@ -1,9 +1,9 @@
 //! Replaces the contents of a data directory with a verified backup.
 //!
-//! The directory itself stays, because it may be a mount point. Its entries are moved to `replaced-TIME.partial`, which
-//! is then renamed to `replaced-TIME`, and the backup's entries are moved in. Throughout, a marker file contains that
-//! name and prevents all other commands from opening the directory. After a crash, the next restore moves the entries
-//! of a partial directory back, or continues if the move was complete.
+//! The directory itself stays, because it may be a mount point. Its entries are moved to `replaced-TIME.partial`, which is
+//! then renamed to `replaced-TIME`. Then the backup's entries are moved in. Throughout, a marker file contains that name and
+//! prevents all other commands from opening the directory. After a crash, the next restore moves the entries of a partial
+//! directory back, or continues if the move was complete.
 
 use std::fs::{self, File};
 use std::io;
@@ -146,8 +146,8 @@ fn partial_path(aside: &Path) -> PathBuf {
     name.into()
 }
 
-/// Writes the restore marker and moves the existing data aside. Returns the directory with the data from before the
-/// first restore attempt.
+/// Writes the restore marker and moves the existing data aside. Returns the directory that holds the original data, which an
+/// earlier, interrupted restore may have moved.
 pub(super) fn move_aside(dir: &Path, now: Timestamp) -> io::Result<Option<PathBuf>> {
     let name = format!("{REPLACED_PREFIX}{}", now.to_string().replace(['-', ':'], ""));
     let aside = dir.join(&name);

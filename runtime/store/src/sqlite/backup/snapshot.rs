@@ -1,13 +1,13 @@
 //! Copies a data directory that may be in use, so that all references in the copy resolve.
 //!
-//! Blobs, uploads and bundles are immutable. Each is written before the row that refers to it, and removed after that
-//! row. They are copied before the databases are pinned by read transactions, and again right after, so the copy can
-//! miss only a file that was both created and removed between the two passes. The references are checked for this case,
-//! and the databases are then pinned again.
+//! Blobs, uploads and bundles are immutable. Each is written before the row that refers to it, and removed after that row.
+//! They are copied before read transactions are started on the databases, and again right after. So the copy can miss only a
+//! file that was both created and removed between the two passes. The references are checked, and if a file is missing, new
+//! transactions are started.
 //!
-//! The journal is pinned first, because a job's receipts and its idempotency key are written before its frames. The
-//! fleet's files are copied before pinning, because a certificate is written after the node's number in `knowledge.db`.
-//! The settings are copied last, because a job's policy is recorded after its first frame.
+//! The journal's transaction starts first, because a job's receipts and its idempotency key are written before its frames.
+//! The fleet's files are copied before any transaction starts, because a certificate is written after the node's ID in
+//! `knowledge.db`. The settings are copied last, because a job's policy is recorded after its first frame.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -129,8 +129,8 @@ fn copy_immutable(dir: &Path, copy: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Copies a file or an upload directory completely, or not at all. Removal renames an upload first, so a
-/// partial copy is detected by the source being gone.
+/// Copies a file or an upload directory completely, or not at all. An upload is renamed before it is deleted, so the copy is
+/// complete if the source is still at its path afterwards.
 fn copy_whole(dir: &Path, copy: &Path, path: &Path) -> io::Result<()> {
     let source = dir.join(path);
     // The open handle prevents the inode number from being reused.
@@ -152,7 +152,7 @@ fn copy_fleet(dir: &Path, copy: &Path) -> io::Result<()> {
     files::copy(dir, copy, Path::new(FLEET))
 }
 
-/// Counts the jobs, and finds the files that the pinned databases refer to but the copy lacks.
+/// Counts the jobs, and finds the files that the databases refer to but the copy lacks.
 fn summarize(pinned: &[PinnedDatabase], dir: &Path, copy: &Path) -> Result<SnapshotSummary, StoreError> {
     let mut taken = SnapshotSummary::default();
     let mut missing = BTreeSet::new();
@@ -173,7 +173,7 @@ fn summarize(pinned: &[PinnedDatabase], dir: &Path, copy: &Path) -> Result<Snaps
     Ok(SnapshotSummary { missing, ..taken })
 }
 
-/// Counts the jobs, and visits the uploads that the unfinished ones read. Corrupt jobs are left to the integrity check.
+/// Counts the jobs, and visits the uploads that unfinished jobs read. Corrupt jobs are left to the integrity check.
 fn summarize_jobs(
     journal: &Connection,
     dir: &Path,
@@ -209,7 +209,8 @@ fn read_frame(journal: &Connection, lease: &LeaseRow, seq: u64) -> Option<Frame>
     walked.ok().and(found)
 }
 
-/// Visits the file of every version of every pushed bundle. A row is named `TENANT/BUNDLE`, and its record starts with the versions.
+/// Visits the file of every version of every pushed bundle. A bundle's control row is named `TENANT/BUNDLE`, and its value
+/// starts with the list of versions.
 fn visit_bundles(control: &Connection, visit: &mut impl FnMut(PathBuf)) -> rusqlite::Result<()> {
     let folder = BundleFolder::new(Path::new(""));
     let mut query = control.prepare("SELECT name, value FROM facts WHERE space = ?1")?;

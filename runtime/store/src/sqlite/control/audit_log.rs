@@ -40,9 +40,9 @@ const CHAINS_TABLE: &str = "
 /// The columns that [`parse_entry`] reads, except the last one, `link`.
 const COLUMNS: &str = "number, at, tenant, principal, command, object, outcome, hash";
 
-/// Creates the tables and chains the entries of format 2, within the caller's transaction.
+/// Creates the tables, and adds any entries from format 2 to the hash chains. Runs within the caller's transaction.
 ///
-/// A link covers the stored hash of its row, so a row that was already corrupt is still detected.
+/// An entry's chain hash covers its stored row hash, so a row that was already corrupt is still detected.
 pub(super) fn set_up(conn: &Connection) -> rusqlite::Result<()> {
     conn.execute_batch(TABLE)?;
     conn.execute_batch(CHAINS_TABLE)?;
@@ -115,7 +115,7 @@ fn append_entry(conn: &Connection, entry: &AuditEntry) -> rusqlite::Result<()> {
     Ok(())
 }
 
-/// Returns up to `rows_max` entries with numbers below `before`, newest first, optionally for one tenant.
+/// Returns up to `rows_max` entries with sequence numbers below `before`, newest first, optionally for one tenant.
 pub(super) fn list(
     conn: &Connection,
     tenant: Option<&TenantId>,
@@ -138,7 +138,7 @@ pub(super) fn list(
     rows.map(|entry| Ok(entry?.into_listing_entry())).collect()
 }
 
-/// Returns at most `rows_max` entries with numbers above `after`, the oldest first.
+/// Returns up to `rows_max` entries with sequence numbers above `after`, oldest first.
 pub(super) fn list_after(
     conn: &Connection,
     after: i64,
@@ -149,7 +149,7 @@ pub(super) fn list_after(
     query.query_map(params![after, rows_max], parse_entry)?.collect()
 }
 
-/// Removes the entries older than `before` in a new transaction, and returns their number.
+/// Removes the entries older than `before` in a new transaction, and returns how many were removed.
 pub(super) fn remove_before(conn: &Connection, before: Timestamp) -> rusqlite::Result<usize> {
     let tx = Transaction::new_unchecked(conn, TransactionBehavior::Immediate)?;
     let removed = retention::expire(conn, before)?;
@@ -188,7 +188,7 @@ fn save_chains(conn: &Connection, chains: &AuditChains) -> rusqlite::Result<()> 
     Ok(())
 }
 
-/// Verifies the entries that match an SQL condition, which must select the oldest ones of each chain.
+/// Verifies the entries that match an SQL condition. The condition must select the oldest entries of each chain.
 fn verify_where(
     conn: &Connection,
     chains: &AuditChains,

@@ -1,7 +1,8 @@
-//! A cache of recently used conversation rows. A turn reads dozens, and each database read costs two thread switches.
+//! A cache of recently used conversation rows. A conversation turn reads dozens, and each database read costs two thread
+//! switches.
 //!
-//! Only the process that holds the data directory writes these spaces. It updates the cache while it holds the
-//! connection, so a cancelled caller leaves no stale row.
+//! Only the process that holds the data directory writes these rows. It updates the cache while it holds the connection, so
+//! a cancelled caller leaves no stale row.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -39,7 +39,7 @@ const TABLES: &str = "
     CREATE INDEX receipts_by_time ON receipts (at);
 ";
 
-/// Selects the receipts that have no conclusion, except those of external agents, whose IDs start with
+/// Selects the receipts whose run has no recorded outcome. Excludes external agents' receipts, whose IDs start with
 /// [`ReceiptId::EXTERNAL`].
 const IS_OPEN: &str = "conclusion IS NULL AND substr(receipt_id, 1, 6) <> x'006578746e00'";
 
@@ -70,10 +70,9 @@ fn create_tables(conn: &mut Connection) -> rusqlite::Result<()> {
     tx.commit()
 }
 
-/// Upgrades to the current format. All formats have the same tables, and the number only locks out older
-/// anthill versions. Those with format 1 would change facts without recording them in the undo log, those
-/// with format 2 cannot read the receipts of external agents, and those with format 3 support neither exact
-/// lesson IDs nor the credit in receipts.
+/// Upgrades to the current format. All formats have the same tables, so the format number only locks out older anthill
+/// versions. Versions that use format 1 would change facts without recording them in the undo log. Format 2 versions cannot
+/// read the receipts of external agents. Format 3 versions support neither exact lesson IDs nor the credit in receipts.
 fn upgrade(conn: &Connection) -> rusqlite::Result<()> {
     conn.execute_batch(&format!(
         "CREATE INDEX IF NOT EXISTS open_receipts ON receipts (at) WHERE {IS_OPEN}"
@@ -203,7 +202,7 @@ pub(super) fn receipts_since(
     query_receipts(conn, order, from, rows_max)
 }
 
-/// Returns the receipts that were issued at or after `from` and have no conclusion, newest first. Receipts of external
+/// Returns the receipts issued at or after `from` whose run has no recorded outcome, newest first. Receipts of external
 /// agents are excluded.
 pub(super) fn open_receipts(
     conn: &Connection,

@@ -127,9 +127,9 @@ impl KnowledgeWriter {
         }
     }
 
-    /// Recreates the file if it was deleted, because `SQLite` would keep writing to the unlinked file and the next
-    /// start would find no knowledge. Fails if another file has replaced it, because the node's in-memory state would
-    /// not match that file.
+    /// Recreates the file if it was deleted. Otherwise `SQLite` would keep writing to the unlinked file, and the next start
+    /// would find no knowledge. Fails if another file has replaced it, because the node's in-memory state would not match
+    /// that file.
     fn recreate_if_deleted(&mut self) -> Result<(), StoreError> {
         if !self.file.is_gone() {
             return Ok(());

@@ -63,7 +63,7 @@ pub(crate) fn list(
     Ok(found)
 }
 
-/// Builds the query of [`list`]. It names its index, because the planner has no statistics to choose one by.
+/// Builds the query of [`list`]. It specifies the index, because the query planner has no statistics for choosing one.
 fn list_sql(filter: &CallFilter) -> String {
     let (index, of_id) = match filter.id_prefix.as_deref() {
         // IDs start with `approval_` or `call_`, so the first letter selects the column.

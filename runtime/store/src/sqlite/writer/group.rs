@@ -160,7 +160,8 @@ impl<'a> WriteGroup<'a> {
         Ok(Ok(WriteAck::Done))
     }
 
-    /// Returns a reused output whose blob has been deleted with its job since the caller looked it up.
+    /// Returns a reused output whose blob no longer exists, if any. Its job may have been removed since the caller looked it
+    /// up.
     fn missing_reused_output(&self, append: &PreparedAppend) -> rusqlite::Result<Option<Digest>> {
         if *self.has_removed {
             for digest in &append.reused_outputs {
@@ -172,7 +173,7 @@ impl<'a> WriteGroup<'a> {
         Ok(None)
     }
 
-    /// Protects the blobs that an append references from the sweep, even if a removed job has released them.
+    /// Prevents the sweep from deleting the blobs that an append references, even if a job's removal made them candidates.
     fn retain_blobs(&self, append: &PreparedAppend) -> rusqlite::Result<()> {
         if *self.has_removed {
             let brought = append.blobs.iter().map(PreparedBlob::digest);

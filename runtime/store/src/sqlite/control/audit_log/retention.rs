@@ -20,8 +20,8 @@ pub(super) fn cap(conn: &Connection, tenant: Option<&str>, entries_max: u32) -> 
     Ok(())
 }
 
-/// Removes the entries that precede the first one dated `before` or later, and the violations recorded before
-/// that time. Returns the number of entries removed.
+/// Removes the oldest entries, stopping at the first one dated `before` or later. Also removes the violations recorded
+/// before that time. Returns the number of entries removed.
 pub(super) fn expire(conn: &Connection, before: Timestamp) -> rusqlite::Result<usize> {
     let condition =
         "number < coalesce((SELECT number FROM audit WHERE at >= ?1 ORDER BY number LIMIT 1), ?2)";
@@ -34,7 +34,7 @@ pub(super) fn expire(conn: &Connection, before: Timestamp) -> rusqlite::Result<u
     Ok(removed)
 }
 
-/// Verifies and removes the entries that match an SQL condition, which must select the oldest ones of each chain.
+/// Verifies and removes the entries that match an SQL condition. The condition must select the oldest entries of each chain.
 fn remove(conn: &Connection, condition: &str, values: &[&dyn ToSql]) -> rusqlite::Result<usize> {
     let mut ends = AuditChains::open(&load_chains(conn)?);
     ends.advance_anchors(verify_where(conn, &ends, condition, values)?);
