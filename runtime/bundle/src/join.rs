@@ -7,7 +7,7 @@ use anthill_contracts::ports::native::{AnswerError, NativeRole, TaskView};
 use anthill_contracts::ports::sources::InputSources;
 use serde_json::Value;
 
-/// The native's registered name, which is also the name of the role that is added to such bundles.
+/// The registered name of the native role. A bundle that needs it gets a role of the same name.
 pub const JOIN: &str = "join";
 
 /// Combines outputs: as a JSON list if all are objects or arrays, and otherwise by concatenation.

@@ -23,7 +23,7 @@ pub enum FileSyntax {
 }
 
 impl FileSyntax {
-    /// Detects JSON or TOML from the file's extension, or else from its first character.
+    /// Detects JSON or TOML from the file's extension. If the extension is neither, decides by the first character.
     pub fn detect(path: &Path, text: &str) -> Self {
         let has = |extension: &str| {
             path.extension()

@@ -58,7 +58,7 @@ impl std::error::Error for NotReady {}
 #[derive(Debug)]
 pub struct Roles {
     version: PromptVersion,
-    /// A copy with the first version of the prompts, built on first use.
+    /// A copy of these roles that uses version 1 of the built-in prompts. Built on first use.
     first_version: OnceLock<Arc<Self>>,
     bundle: Arc<Bundle>,
     files: Arc<ProgramFiles>,
@@ -419,8 +419,8 @@ impl Roles {
         system.unwrap_or_else(|| role.spec.description.clone())
     }
 
-    /// Whether a role has the built-in selection contract: it picks one of several numbered statements and
-    /// responds with its number.
+    /// Whether a role's output is the built-in selection contract. Such a role picks one of several numbered statements
+    /// and responds with that statement's number.
     pub fn selects(&self, role: &str) -> bool {
         let output = self.get(role).map(|role| role.spec.output.as_str());
         output == Some(SELECTION) && !self.bundle.contracts.contains_key(SELECTION)

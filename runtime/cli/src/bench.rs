@@ -85,7 +85,7 @@ pub struct SampleSpread {
 }
 
 impl SampleSpread {
-    /// Computes the spread of `values`, which is all zeros if there are none.
+    /// Computes the spread of `values`. All three results are zero if `values` is empty.
     pub fn of(mut values: Vec<f64>) -> Self {
         values.sort_by(f64::total_cmp);
         let at = |share: f64| quantile(&values, share);

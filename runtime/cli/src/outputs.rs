@@ -102,7 +102,7 @@ impl Outputs {
         &self.data_dir
     }
 
-    /// Returns the target of a new job: `out`, or else the first free directory named after the job.
+    /// Returns the target of a new job. Its directory is `out` if given, and otherwise a free one named after the job.
     pub fn target_for_new_job(
         &self,
         asked: (&JobSpec, &Bundle),
@@ -112,7 +112,7 @@ impl Outputs {
         Ok(self.read()?.target_for_new_job(spec, bundle, out))
     }
 
-    /// Returns the target of a resumed job: `out`, or else the directory in which it started.
+    /// Returns the target of a resumed job. Its directory is `out` if given, and otherwise the one that it started with.
     pub fn target_for_known_job(
         &self,
         job_id: JobId,
@@ -204,7 +204,6 @@ struct OutputRecord {
 }
 
 impl OutputRecord {
-    /// Returns the target of a new job: `out`, or else the first free directory named after the job.
     fn target_for_new_job(&self, spec: &JobSpec, bundle: &Bundle, out: Option<PathBuf>) -> OutputTarget {
         let mut target = OutputTarget {
             folder: PathBuf::new(),
@@ -219,7 +218,6 @@ impl OutputRecord {
         target
     }
 
-    /// Returns the target of a resumed job: `out`, or else the directory in which it started.
     fn target_for_known_job(
         &self,
         job_id: JobId,

@@ -532,7 +532,7 @@ impl<'a> JobSession<'a> {
         watching::watch_until_end(&mut self.view, &mut *self.console, updates, stop).await
     }
 
-    /// Whether a job succeeded but its process exited before it wrote the result.
+    /// Whether a job succeeded but its result files are missing, because its process exited before writing them.
     async fn has_unwritten_result(
         &self,
         row: &JobRow,
@@ -694,7 +694,7 @@ pub(crate) fn job_ended_error(row: &JobRow) -> UserError {
     )
 }
 
-/// Returns exit code 0 if the job succeeded, or else the error that explains its status.
+/// Returns exit code 0 if the job succeeded. Otherwise returns the error that explains its status.
 fn exit_status(row: &JobRow) -> Result<u8, CommandFailure> {
     let Some(code) = row.code() else {
         return Ok(0);

@@ -2,7 +2,7 @@
 //!
 //! A frame consists of the body's length (4 bytes), its kind (1) and its request ID (8), all in network byte order,
 //! followed by the body: `MessagePack` or raw bytes. The length is checked before anything is allocated. The request
-//! number is in the header so that an undecodable request from a newer version can be rejected at once. If it were in
+//! ID is in the header so that an undecodable request from a newer version can be rejected at once. If it were in
 //! the body, the requester would wait until its deadline.
 //!
 //! Fields are encoded by name, because a reader can skip unknown fields but cannot decode an array with an extra

@@ -77,7 +77,7 @@ struct ReaperState {
     /// The live groups, indexed by their line in the list.
     live: Vec<Option<Pid>>,
     shell: Option<ReaperShell>,
-    /// The prefix of all programs' marks. It stays the same if the shell is restarted.
+    /// The prefix of every program's `MARK` value. It stays the same if the shell is restarted.
     mark: Option<String>,
 }
 
@@ -95,7 +95,7 @@ impl Reaper {
         }
     }
 
-    /// Starts the shell unless it is running, and returns the prefix for program marks. Call it before starting a
+    /// Starts the shell unless it is running, and returns the prefix for `MARK` values. Call it before starting a
     /// program.
     pub(crate) fn ensure_running(&self) -> io::Result<String> {
         let mut kept = self.lock();

@@ -114,7 +114,7 @@ struct ProcessGroupGuard {
     reaper: Arc<Reaper>,
     watchdog: Arc<Watchdog>,
     proxy: Option<Proxy>,
-    /// Whether the group was killed, so that its ID may have been reused.
+    /// Whether the group has been killed. After that, its ID may be reused by another process group.
     is_killed: bool,
 }
 

@@ -67,14 +67,14 @@ impl Insider {
         Some((Self { requests }, InsiderLoop { requests: asking }))
     }
 
-    /// Kills any of `processes` that belong to the program, and returns their number. Returns 1 if the
-    /// insider does not reply in time, because some may remain.
+    /// Kills those of `processes` that belong to the program, and returns how many. Returns 1 if the thread does not
+    /// reply in time, because some may remain.
     pub(crate) fn kill(&self, processes: Vec<Pid>) -> usize {
         self.request(processes, Some(Signal::KILL))
             .map_or(1, |killed| killed.len())
     }
 
-    /// Returns the `processes` that belong to the program, or `None` if the insider does not reply in time.
+    /// Returns those of `processes` that belong to the program, or `None` if the thread does not reply in time.
     pub(crate) fn identify(&self, processes: Vec<Pid>) -> Option<Vec<Pid>> {
         self.request(processes, None)
     }

@@ -6,12 +6,12 @@
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-/// A reader's claims with their evidence. `T` is a model's response, or the findings built from it.
+/// The claims from one document, with the data for ranking them. `T` is a model's response, or the findings built from it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReaderReport<T> {
     #[serde(flatten)]
     pub(crate) body: T,
-    /// Absent if the reader is a language model.
+    /// Present only if the built-in model produced the claims.
     #[serde(
         rename = "ranking",
         default,

@@ -175,7 +175,7 @@ fn find_sequel(main: &TextPiece<'_>, after: &[&TextPiece<'_>]) -> (usize, bool) 
     (usize::from(continues), false)
 }
 
-/// Returns how many pieces of a block of code, a table or a list fit into a claim.
+/// Returns how many leading `pieces` of a code block, table or list fit into a claim.
 fn fitting_piece_count(pieces: &[&TextPiece<'_>]) -> usize {
     let class = |piece: &TextPiece<'_>| (piece.kind == PieceKind::Code, piece.kind == PieceKind::Row);
     let mut bytes = 0;

@@ -22,7 +22,7 @@ const SYNONYM_VALUE: f64 = 0.6;
 pub(super) struct ParsedQuestion {
     /// The distinct terms.
     pub(super) terms: Vec<Term>,
-    /// The parts that name a subject. An open question, such as "summarize this", has none.
+    /// The parts of the question that name a subject. An open question, such as "summarize this", has none.
     pub(super) parts: Vec<QuestionPart>,
     lookup: HashMap<String, TermHits>,
 }

@@ -32,7 +32,7 @@ pub(super) struct ReadingStrategy {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum RankCriterion {
-    /// Coverage of the question, and centrality among the sentences that cover any of it.
+    /// Mostly coverage of the question, blended with centrality among the sentences that match any of its terms.
     #[default]
     Blend,
     /// Coverage of the question alone.
@@ -46,8 +46,8 @@ pub(super) enum RankCriterion {
 }
 
 impl RankCriterion {
-    /// Whether sentences that share no word with the question are also considered. The text as a whole must still share
-    /// some.
+    /// Whether sentences that share no word with the question can be picked too. The document must still share at least
+    /// one.
     pub(super) const fn looks_beyond_question(self) -> bool {
         match self {
             Self::Blend | Self::Overlap => false,

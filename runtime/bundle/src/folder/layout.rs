@@ -51,7 +51,7 @@ enum RoleLocation {
     Roles,
     /// Below the [`AGENT_FOLDERS`] and `agents/`.
     Project,
-    /// At the top, and below folders named `agents` at any depth, as in a collection of plugins.
+    /// In the top-level folder, and below any folder named `agents`, as in a collection of plugins.
     Plugins,
     /// Anywhere.
     Tree,

@@ -1,4 +1,4 @@
-//! Reads the files in `programs/`, and checks the programs and natives that roles, checks and tools refer to.
+//! Reads the files in `programs/`, and checks the programs and native code that roles, checks and tools refer to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

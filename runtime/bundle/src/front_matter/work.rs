@@ -1,4 +1,4 @@
-//! Deserialization of `run` and `checks`, each of which names a program, a worker, a native or a critic.
+//! Deserialization of `run` and `checks`, each of which names a program, an SDK worker, native code or a critic.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -21,7 +21,7 @@ use super::process::cpu_seconds;
 use super::{BenchOptions, BenchRig, SampleSpread, quantile, require_success};
 use crate::boot::random;
 
-/// The number of model calls in one run, and also of tool calls.
+/// The number of model calls that each agent makes, which is also its number of tool calls.
 pub(super) const CALLS: usize = 5;
 
 /// The overhead of agents over the requests that they send.
@@ -41,9 +41,9 @@ pub struct AgentsCost {
     pub cpu_ms_per_run: SampleSpread,
     /// The bare client's CPU time per run.
     pub bare_cpu_ms_per_run: SampleSpread,
-    /// The difference from the bare client in the same repetition, which is the runtime's overhead.
+    /// The runtime's overhead: CPU time per run minus that of the bare client in the same repetition.
     pub cpu_ms_above_bare: SampleSpread,
-    /// The median time from submission to end over a repetition's runs, in milliseconds.
+    /// Milliseconds from a job's submission to its end, as the median of each repetition.
     pub ms_p50: SampleSpread,
     /// The bare client's median time.
     pub bare_ms_p50: SampleSpread,

@@ -62,9 +62,9 @@ where
     Ok(turns)
 }
 
-/// Executes `runs` concurrently and returns their median duration in seconds. Each run is spawned as a task,
-/// because the benchmark's thread would otherwise be woken for every frame of an in-process job but not of a
-/// daemon's job, which would skew the comparison.
+/// Executes `runs` concurrently and returns their median duration in seconds. Each is spawned as a Tokio task, to keep
+/// the comparison fair. Otherwise the benchmark's thread would be woken for every frame of an in-process job, but not
+/// for the frames of a daemon's job.
 pub(super) async fn time_concurrently<F>(
     clock: &Arc<dyn Clock>,
     runs: impl Iterator<Item = F>,

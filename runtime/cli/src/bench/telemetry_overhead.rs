@@ -30,7 +30,7 @@ use crate::metrics::SPANS;
 use crate::services::traces::TraceExportHandle;
 use crate::telemetry;
 
-/// The number of concurrent no-op jobs, enough to make the first and last requests to the collector negligible.
+/// The number of concurrent no-op jobs, high enough that the first and last trace exports are a negligible cost.
 const CONCURRENT_JOBS: usize = 5;
 
 /// The maximum ratio of CPU time with metrics and traces to CPU time without them.

@@ -173,7 +173,7 @@ struct RowVerdict {
     /// The job that processed the row.
     job_id: JobId,
     verdict: JobVerdict,
-    /// Whether a later run can apply the correction to the row's result.
+    /// Whether a later job can reuse the corrected result for this row.
     is_reusable: bool,
 }
 

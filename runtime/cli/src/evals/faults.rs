@@ -104,8 +104,8 @@ impl EvalFaultInjector {
         !self.chosen.is_empty()
     }
 
-    /// Counts a call that the fault applies to, and returns whether this call gets the fault. `whom` names
-    /// the model, tool or program.
+    /// Counts a call that `failure` could affect, and returns whether this call gets the fault. `whom` names the model,
+    /// tool or program.
     pub(super) fn should_inject(&self, failure: TroubleKind, port: FaultPort, whom: &str) -> bool {
         let mut met = self.lock();
         let count = met.call_counts.entry((failure, port)).or_default();

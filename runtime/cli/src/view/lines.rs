@@ -1,4 +1,4 @@
-//! Progress as lines: one for each note, or one JSON object for each event.
+//! Prints progress as lines: one for each `ProgressNote`, or one JSON object for each event.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;

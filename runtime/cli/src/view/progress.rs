@@ -55,7 +55,7 @@ pub struct NodeProgress {
     /// Tasks that ended without succeeding.
     pub failed: u64,
     pub running: u64,
-    /// For a subtask: its assignment, cost, restarts and the node that it runs on.
+    /// For a subtask: its assignment, its cost, its restarts, and the cluster node that runs it.
     pub details: Vec<String>,
 }
 
@@ -312,7 +312,7 @@ impl ProgressTracker {
             .map_or_else(|| "plan".to_owned(), |state| task_display_name(state, task_id))
     }
 
-    /// Applies a frame and returns its notes.
+    /// Applies a frame, and returns the `ProgressNote`s for its events.
     pub fn apply(&mut self, frame: &Frame) -> Vec<ProgressNote> {
         self.last_seq = frame.seq;
         let before = self.rows().map_or(0, |rows| rows.five_percent_steps());
@@ -358,7 +358,7 @@ impl ProgressTracker {
     }
 }
 
-/// Returns the note, if any, for an event that does not end a task. `next` holds the later events of the same frame.
+/// Returns the `ProgressNote`, if any, for an event that does not end a task. `next` holds the frame's later events.
 fn event_note(state: &JobState, event: &JobEvent, next: &[JobEvent]) -> Option<ProgressNote> {
     let note = match event {
         JobEvent::JobSubmitted { spec } => ProgressNote::Submitted(ProgressHeader {

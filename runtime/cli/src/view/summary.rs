@@ -44,7 +44,7 @@ pub struct Summary {
     /// The number of succeeded tasks whose work was reused from an earlier job.
     pub tasks_reused: u64,
     pub tasks: u64,
-    /// The cost of all runs of this job.
+    /// The job's total cost, including what it spent before it was resumed.
     pub spent: Amount,
     /// Breakdown of `spent`.
     pub billing: Billing,
@@ -59,10 +59,10 @@ pub struct Summary {
     pub score: Option<Score>,
     /// The scores of the bundle's recent jobs, oldest first and ending with this one. Empty if this is the first.
     pub curve: Vec<f64>,
-    /// The working time of all runs of this job.
+    /// The job's total working time, including the time before it was resumed.
     pub elapsed_ms: u64,
     pub result: Option<ResultSummary>,
-    /// Files of an earlier result that remain in the output directory, if this run produced no result.
+    /// Files of an earlier result that remain in the output directory. Set only if this command produced no result.
     pub earlier: Vec<PathBuf>,
     /// The command that resumes the job, if resuming would help.
     pub resume: Option<String>,

@@ -91,7 +91,7 @@ impl Launcher {
         }
     }
 
-    /// Makes the launcher restrict reading to `readable` and the program's own statistics.
+    /// Makes the launcher restrict reading to `readable` and the program's own statistics in `/proc/self`.
     pub(super) fn with_readable_paths(self, readable: Vec<PathBuf>) -> Self {
         Self { readable, ..self }
     }

@@ -19,8 +19,8 @@ use rustix::fs::{Mode, OFlags};
 /// The readable files in `/proc/self`. Others, such as `net` and `mountinfo`, describe the machine.
 const FILES: [&str; 7] = ["cmdline", "io", "limits", "maps", "stat", "statm", "status"];
 
-/// The runtimes whose standard libraries read these files. Other programs must request access, because a launcher costs
-/// another exec.
+/// The language runtimes that get access to `FILES` automatically, because their standard libraries read them. Other
+/// programs must request access, because it needs a launcher, which costs another exec.
 const RUNTIMES: [&str; 5] = ["bun", "deno", "java", "node", "nodejs"];
 
 /// Whether an executable gets this access without requesting it.

@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 /// The names of interpreters, without a version.
 const INTERPRETERS: [&str; 8] = ["bun", "deno", "java", "node", "perl", "pypy", "python", "ruby"];
 
-/// Paths that executables need under their installation prefix, such as `/opt/python` for `/opt/python/bin`. Homebrew
-/// stores the executables themselves in `Cellar`, and OpenSSL reads its settings when it is loaded.
+/// Paths that executables need under their installation prefix (`/opt/python` for `/opt/python/bin`). `Cellar` is where
+/// Homebrew stores the executables themselves, and OpenSSL reads the `etc` files when it is loaded.
 const PREFIX_PATHS: [&str; 8] = [
     "lib",
     "lib64",

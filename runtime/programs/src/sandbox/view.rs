@@ -23,7 +23,7 @@ use crate::PRIVATE_DIR;
 pub(super) mod init;
 mod mounts;
 
-/// The devices that every program expects. `/dev/tty` is never the user's terminal, because a view has its own session.
+/// The devices that every program expects. `/dev/tty` is never the user's terminal, because the program has its own session.
 const DEVICES: [&str; 6] = [
     "/dev/full",
     "/dev/null",
@@ -58,7 +58,7 @@ const DEPENDENCY_STORES: [(&str, &str, &str, &[&str]); 5] = [
 struct ViewPlan {
     view: SandboxView,
     may: Permits,
-    /// Keyed by the path in the view, so that parents are mounted before their children.
+    /// The mounts, keyed by their path inside the sandbox, so that parents are mounted before their children.
     mounts: BTreeMap<PathBuf, Mount>,
     /// The symbolic links that lead to mounts, with their targets.
     links: BTreeMap<PathBuf, PathBuf>,

@@ -36,7 +36,7 @@ pub struct ServedTasks {
     pub ratio_to_embedded: MedianEstimate,
     /// The lower limit that `ratio_to_embedded` should meet.
     pub ratio_to_embedded_min: f64,
-    /// The daemon's extra CPU time per task, compared per round.
+    /// CPU time per task on the daemon minus that on the embedded node, for each round of interleaved measurements.
     pub cpu_us_above_embedded: MedianEstimate,
     /// The upper limit that `cpu_us_above_embedded` should meet.
     pub cpu_us_above_embedded_max: f64,
@@ -51,10 +51,10 @@ pub struct ServedAgents {
     /// The time from submitting a job until the caller learns that it has ended, as the median of each repetition.
     pub run_ms_p50: SampleSpread,
     pub embedded_run_ms_p50: SampleSpread,
-    /// The daemon's extra time for the median run, compared per round. If the CPU is saturated, this includes waiting
-    /// for other runs.
+    /// The median job duration on the daemon minus that on the embedded node, for each round of interleaved
+    /// measurements. If the CPU is saturated, this includes waiting for other jobs.
     pub run_ms_above_embedded: MedianEstimate,
-    /// The daemon's extra CPU time per run, compared per round.
+    /// CPU time per job on the daemon minus that on the embedded node, for each round of interleaved measurements.
     pub cpu_ms_above_embedded: MedianEstimate,
     /// The upper limit that `cpu_ms_above_embedded` should meet.
     pub cpu_ms_above_embedded_max: f64,

@@ -223,7 +223,7 @@ fn format_item(item: &AttentionItem) -> String {
     )
 }
 
-/// Renders the open job, or else the current list.
+/// Renders the details of the job that the user has opened, or the current list if no job is opened.
 fn body(state: &TopState, size: RenderSize) -> Vec<Line<'static>> {
     let cursor = Some(state.selected_row());
     if let Some(open) = &state.open {

@@ -67,7 +67,7 @@ pub(super) struct ExplanationCache(Arc<Mutex<BTreeMap<JobId, (Timestamp, JobExpl
 pub(super) struct PollRequest {
     pub(super) list: VisibleList,
     pub(super) rows_max: usize,
-    /// The model of the job whose tasks are requested, if an earlier poll has read it.
+    /// The model of the job whose tasks this poll requests. Set if an earlier poll has already read it.
     pub(super) model: Option<ModelName>,
     pub(super) whys: ExplanationCache,
 }
@@ -101,7 +101,7 @@ pub(super) enum ListRows {
 #[derive(Debug)]
 pub(super) struct JobPage {
     pub(super) jobs: Vec<JobView>,
-    /// The explanations for those jobs that are running but have written nothing recently.
+    /// A `JobExplanation` for each job on this page that is running but has not written to its journal recently.
     pub(super) whys: Vec<JobExplanation>,
     /// The cursor of the next page, if there is one.
     pub(super) next: Option<JobId>,

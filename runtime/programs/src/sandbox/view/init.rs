@@ -94,7 +94,7 @@ fn isolate(plan: &ViewPlan) -> io::Result<()> {
     Ok(())
 }
 
-/// Builds the view, drops privileges and spawns the program.
+/// Mounts the sandbox's file system, drops privileges and spawns the program.
 pub(in crate::sandbox) fn run_inner(
     plan: &OsString,
     sockets: &OsString,

@@ -29,8 +29,7 @@ const DEVICE_LINKS: [(&str, &str); 5] = [
     ("/dev/stdout", "fd/1"),
 ];
 
-/// Replaces this process's file system with the view and hides `sockets` in it. Returns the view's writable
-/// directories.
+/// Replaces this process's file system with the one in `plan`, hiding `sockets`. Returns the writable directories.
 pub(super) fn enter<'a>(plan: &'a ViewPlan, sockets: &[&Path]) -> io::Result<Vec<&'a Path>> {
     mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
     let project =
