@@ -1,8 +1,8 @@
-//! Tracks each job's running agents, their waits and their model requests. The journal shows a request's outcome only
-//! after it ends, which is too late to explain why a job makes no progress.
+//! Tracks each job's running agents, their waits and their model requests. The journal shows a request's outcome only after
+//! it ends, which is too late to explain why a job makes no progress.
 //!
-//! A job that has journaled nothing for a long time is stuck, unless all its agents are waiting. The slot
-//! queues alone cannot show that, because a request that waits for its model's rate limit is in none of them.
+//! A job that has journaled nothing for a long time is stuck, unless all its agents are waiting. The slot queues alone do
+//! not show whether an agent is waiting, because a request that is delayed by its model's rate limit is not in any queue.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

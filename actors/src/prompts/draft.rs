@@ -134,7 +134,8 @@ pub(super) struct RequestDraft<'a> {
     pub(super) later: Vec<DraftMessage>,
     /// Whether a check has rejected an answer.
     pub(super) is_revising: bool,
-    /// The number of messages in `later` that belong to earlier conversations. They are recapped in the first message.
+    /// The number of messages at the start of `later` that predate the last conversation restart. The request includes them
+    /// only as a recap in its first message.
     folded: usize,
 }
 

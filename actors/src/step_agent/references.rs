@@ -88,8 +88,8 @@ fn not_found(field: &str, id: &str, code: &str) -> ResolveRejection {
     )))
 }
 
-/// The reasoning state of the earlier responses that a request references by ID. A caller that knows a response's ID is
-/// trusted to own that response.
+/// The reasoning state of the earlier responses that a request references by ID, keyed by `tool_call_key`. Knowing a
+/// response's ID is accepted as proof that the caller may use its state.
 type ReferencedStates = BTreeMap<Digest, ProviderState>;
 
 fn remember_state(named: &mut ReferencedStates, reply: &ModelReply) {

@@ -682,7 +682,7 @@ pub enum JobCommand {
         /// List only jobs with this label
         #[arg(long, value_name = "NAME=VALUE")]
         label: Option<String>,
-        /// Leave out plain calls of the model endpoint
+        /// Omit jobs that only record a direct call to the model endpoint
         #[arg(long)]
         no_calls: bool,
         /// Maximum number of jobs to list

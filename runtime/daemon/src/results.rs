@@ -92,7 +92,8 @@ fn result_name(job_name: &str, is_data: bool) -> String {
     }
 }
 
-/// Returns the output folder of a job that specifies none. Folders after the first have a numeric suffix.
+/// Returns the output folder for a job that specifies none. It is named `job_name` if `number` is 1, and `job_name-number`
+/// otherwise.
 pub fn default_folder(job_name: &str, number: usize) -> PathBuf {
     let name = match number {
         1 => job_name.to_owned(),

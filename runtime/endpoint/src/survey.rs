@@ -220,7 +220,8 @@ pub fn writes_long_cache(request: &RawRequest) -> bool {
     !["", "5m", "30m"].contains(&ttl.as_str())
 }
 
-/// Returns how many extra times the prompt may be billed, because of long cache writes and compaction.
+/// Returns the worst-case surcharge on the prompt, as a multiple of its normal price. Writing to a long-lived prompt cache
+/// doubles the price, and so does compaction, so the result is 0, 1 or 3.
 pub fn extra_prompt_charges(request: &RawRequest) -> u64 {
     let mut texts = request.conversation().iter().chain([&request.fields]);
     let is_long =

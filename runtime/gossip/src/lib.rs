@@ -191,8 +191,8 @@ pub struct Gossip {
     /// Progress in the streams of tenants that this node does not serve. It receives only some of their facts, so these
     /// sequence numbers are never advertised as complete versions.
     partial: VersionVector,
-    /// Peers whose pull requests use the long encoding of version vectors, because they could not decode the short one
-    /// in the last exchange.
+    /// Peers to which this node sends pull requests with the long encoding of version vectors, because the short one could
+    /// not be decoded in the last exchange.
     long_form: BTreeSet<u64>,
     /// Remaining bytes of each origin's rate limit.
     allowance: BTreeMap<FactOrigin, usize>,

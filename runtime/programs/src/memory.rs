@@ -20,7 +20,7 @@ const MIB: u64 = 1024 * 1024;
 /// One part in this many of the cgroup's memory limit is kept free.
 const RESERVE_DIVISOR: u64 = 8;
 
-/// No child is killed if all children together use less than one part in this many of the memory limit.
+/// No child is killed if the children's total memory use is below the memory limit divided by this value.
 const NEGLIGIBLE_DIVISOR: u64 = 16;
 
 /// The fastest expected memory growth. Each check is scheduled before growth at this rate could exhaust the free memory.

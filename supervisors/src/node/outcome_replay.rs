@@ -160,9 +160,9 @@ fn group_by_job(receipts: impl Iterator<Item = Receipt>) -> Vec<(JobId, Vec<Rece
     jobs
 }
 
-/// Builds the run reports for these receipts of a finished job. A receipt that is not in the journal was shown to no
-/// agent, because its lead was gone when the recall returned. It is reported without an outcome, so that it is not
-/// found again.
+/// Builds the run reports for these receipts of a finished job. If a receipt is not in the journal, the job's lead stopped
+/// before the recall returned, so no agent saw its signals. Such a receipt is reported without an outcome, which closes it
+/// so that later replays skip it.
 async fn build_reports(
     store: &dyn Store,
     row: &JobRow,

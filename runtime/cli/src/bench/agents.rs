@@ -1,9 +1,9 @@
 //! `bench agents`: agents that call a model over HTTP and use tools, compared with a bare client that sends the same
 //! requests.
 //!
-//! Each agent is a separate job with five model responses, each of which calls a tool, and every step is durable. The
-//! bare client only resends an agent's requests and reads the responses. The server is part of this process and costs
-//! both the same, so the difference is the runtime's overhead.
+//! Each agent is a separate job with five model responses, each of which calls a tool, and every step is durable. The bare
+//! client only resends an agent's requests and reads the responses. The model server runs in this process and adds the same
+//! cost to both measurements, so their difference is the runtime's overhead.
 
 use std::collections::BTreeMap;
 use std::path::Path;

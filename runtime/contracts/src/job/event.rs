@@ -486,7 +486,8 @@ pub enum JobEvent {
         /// The diff from the previous version.
         splice: Box<Splice>,
     },
-    /// A child job changed state: it was granted a budget, was assigned to a node, or stopped running and was charged.
+    /// A child job's state changed, for example because it was granted a budget, was assigned to a node, or stopped. Also
+    /// recorded when the parent is charged for the child's usage, which happens periodically while the child runs.
     ChildChanged {
         /// The task that the child works on.
         task_id: TaskId,

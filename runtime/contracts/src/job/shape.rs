@@ -209,7 +209,7 @@ pub enum Sensitivity {
     Restricted,
 }
 
-/// The purpose of a node that the lead has added to a plan. Its failure does not fail the job.
+/// The reason why the lead added a node to a plan. The failure of such a node does not fail the job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "Part")]

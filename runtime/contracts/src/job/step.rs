@@ -114,8 +114,9 @@ pub struct CallDetails {
     /// The truncated error message of a failed model call or a failed call of a bundle's tool.
     #[serde(default)]
     pub failure: Option<String>,
-    /// The position of a model call in request order, if it was recorded out of that order. Holds the task's step count when
-    /// the request arrived, and the call's rank among the calls in flight.
+    /// The position of a model call in request order, if it was recorded out of that order. Holds the task's step count
+    /// when the request arrived, and a tie-breaker: 0 if no other call was open, otherwise the number of calls that the
+    /// program had opened so far, including this one.
     #[serde(default)]
     pub arrival: Option<(u32, u32)>,
     /// Hashes of the ids by which later model endpoint calls can refer to this response.

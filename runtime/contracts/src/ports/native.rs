@@ -53,7 +53,8 @@ pub struct PromptMaterial {
     pub data: Map<String, Value>,
     /// Long content, split into pieces that may be dropped if the prompt gets too long.
     pub pieces: Vec<PromptPiece>,
-    /// The key in `data` under which the remaining pieces are listed, after any have been dropped.
+    /// The key under which the pieces are added to `data`, as an array that omits dropped pieces. If empty, they are not
+    /// added.
     pub list: &'static str,
     /// The order in which pieces are dropped.
     pub ranking: PieceRanking,

@@ -34,7 +34,7 @@ const REMEDY: &str = "remove it, or ask the operator to list the bundle's direct
 /// Maximum unpacked size of an archive, which is held in memory. It equals the request size limit.
 const BYTES_MAX: u64 = 2 * 1024 * 1024;
 
-/// Maximum number of files: as many as an uncompressed tar archive of that size can hold.
+/// Maximum number of files in a bundle. An uncompressed tar archive of [`BYTES_MAX`] bytes cannot hold more.
 const FILES_MAX: usize = 4096;
 
 /// Packs a bundle directory into a tar archive.

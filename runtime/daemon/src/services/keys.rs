@@ -630,8 +630,8 @@ impl CallerKeys {
         Err(UserError::new(&codes::CALLER_REFUSED, message))
     }
 
-    /// Validates a request and resolves its tenant. The requested role needs no check against the caller's, because
-    /// admin is the highest.
+    /// Validates a request for a new key and resolves its tenant. The requested role cannot exceed the caller's, because
+    /// only admins create keys and admin is the highest role.
     fn validate(&self, request: KeyRequest) -> Result<KeyRequest, UserError> {
         let refused = |message: String| Err(UserError::new(&codes::REQUEST_INVALID, message));
         let letters = request.name.chars().count();

@@ -108,8 +108,8 @@ impl Layout {
     }
 }
 
-/// Whether a row is data rather than a header of years or dates. It is if it has a check box, or if most cells
-/// are numbers and either one is an amount (`1,250`, `7.5`) or the first is a number other than a year.
+/// Whether a row is data rather than a header of years or dates. A row with a check box is data. Otherwise, most cells must
+/// be numbers, and the row must either contain an amount (`1,250`, `7.5`) or start with a number that is not a year.
 fn is_data(row: &[String]) -> bool {
     let is_number = |cell: &&String| cell.contains(char::is_numeric) && !cell.contains(char::is_alphabetic);
     let is_amount = |cell: &String| cell.contains(',') || cell.matches('.').count() == 1;

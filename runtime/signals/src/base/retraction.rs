@@ -17,8 +17,8 @@ use crate::beliefs::{credit, writers};
 use crate::facts::fact::{Fact, TombstoneReason};
 use crate::facts::lineage::Revocation;
 
-/// The evidence and lessons to retract. They are collected outside the knowledge base, because there may be millions of
-/// runs.
+/// The evidence and lessons to retract. A retraction may cover millions of runs, so it is accumulated separately and then
+/// applied with [`KnowledgeBase::unlearn`].
 pub struct Retraction {
     evidence: FactStore,
     jobs: BTreeSet<JobId>,

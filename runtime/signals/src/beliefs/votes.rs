@@ -96,12 +96,12 @@ fn divergence(runs: f64, sum: f64, mean: f64) -> f64 {
     runs * (part(own, mean) + part(1.0 - own, 1.0 - mean))
 }
 
-/// Votes for a new regime of each of `signals` that has drifted, and of the scope itself if it has changed. Returns the
-/// fact if there is a new vote.
+/// Votes for a new regime for each signal in `signals` that has drifted, and for the scope itself if it has changed. Returns
+/// the fact to store if a new vote was cast.
 ///
-/// A vote is always for the regime after the agreed one, so an origin casts at most one vote until that regime passes. A
-/// further vote is possible only once the recent and the earlier runs all postdate the discount. That takes at least one
-/// fast half-life.
+/// A vote always proposes the regime that follows the agreed one, so an origin votes only once until a quorum accepts it.
+/// Acceptance discounts the old evidence. Another drift can be detected only when both samples of the drift test (recent and
+/// earlier runs) consist of runs made after that, which takes at least one fast half-life.
 pub fn vote(
     replica: &mut Replica,
     writer: &mut FactWriter,

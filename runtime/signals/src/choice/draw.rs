@@ -99,9 +99,11 @@ impl PosteriorReshaping {
         }
     }
 
-    /// Returns the posterior to sample from. It has the same mean, but the scope's own runs weigh more. Evidence borrowed
-    /// from other scopes gets no extra weight, and `width_factor` does not apply if there is any. This is because borrowed
-    /// evidence may be wrong for this scope, so exploration must continue.
+    /// Returns the posterior to sample from. The mean is unchanged. The standard deviation is recomputed with the scope's
+    /// own runs weighted by `run_weight`, and is then multiplied by `width_factor`.
+    ///
+    /// Evidence borrowed from other scopes may be wrong for this one, so it must not stop exploration. It gets no extra
+    /// weight, and `width_factor` is skipped for a posterior that includes such evidence.
     #[must_use]
     pub fn reshaped(self, posterior: Posterior) -> Posterior {
         let precision = posterior.sd.powi(2).recip();

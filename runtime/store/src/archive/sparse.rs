@@ -11,7 +11,7 @@ use super::TAR_BLOCK_BYTES;
 /// Maximum number of stored ranges in one file.
 const RANGES_MAX: u64 = 256 * 1024;
 
-/// Maximum length of a line with a number.
+/// Maximum length of a line in the sparse map, in bytes: a `u64` of up to 20 digits and a newline.
 const LINE_BYTES_MAX: u64 = 21;
 
 /// The attributes of a sparse file.

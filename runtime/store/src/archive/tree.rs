@@ -11,7 +11,8 @@ use anthill_contracts::ports::store::StoreError;
 
 use super::{ArchiveEntry, MemberKind, MemberRef, invalid, invalid_name};
 
-/// Maximum number of files and directories. Hidden ones have their own count, and those beyond the limit are ignored.
+/// Maximum number of files and directories. Visible and hidden entries are counted separately. Too many visible entries are
+/// an error, whereas excess hidden entries are skipped.
 pub(super) const ENTRIES_MAX: usize = 100_000;
 
 /// Maximum total length of all names and link targets, in bytes.
@@ -23,7 +24,8 @@ pub(super) const PATH_BYTES_MAX: usize = 1024;
 /// Maximum number of links that are followed to reach one file.
 const LINKS_MAX: usize = 16;
 
-/// Maximum number of lookups for all links of an archive.
+/// Maximum total number of path lookups spent on resolving an archive's symbolic links. An archive that needs more is
+/// rejected.
 const LOOKUPS_MAX: usize = 2_000_000;
 
 const LINK_ESCAPES: &str =

@@ -227,7 +227,7 @@ impl ProjectorQueue {
         round.await.is_ok()
     }
 
-    /// Erases the rows of all jobs removed so far from the file.
+    /// Scrubs the views database file, so that it retains no data of the jobs that have been removed so far.
     pub(crate) async fn scrub(&self, depth: ScrubDepth) -> Result<(), StoreError> {
         let stopped = || StoreError::Stopped {
             detail: format!("`{VIEWS_FILE}` cannot be updated"),

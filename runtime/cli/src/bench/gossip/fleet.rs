@@ -90,7 +90,8 @@ pub(super) struct PropagationSample {
     pub(super) visible_ms: f64,
     /// Time until the outcome was durable on its own node.
     pub(super) durable_ms: f64,
-    /// Bytes that the originating node sent to each peer in that time.
+    /// Mean number of bytes that the originating node sent per peer, until the outcome was both durable and visible on all
+    /// nodes.
     pub(super) message_bytes: usize,
 }
 

@@ -85,7 +85,7 @@ impl JobState {
         )
     }
 
-    /// Returns the recorded step of a relay task's latest call.
+    /// Returns the recorded step of the latest call made by `relay`, a task that makes tool calls on behalf of a child job.
     pub fn relayed_step(&self, relay: TaskId) -> Option<&StepRecord> {
         let (_, seq) = self.children.calls.get(&relay)?;
         self.tasks.get(&relay)?.steps.get(*seq)

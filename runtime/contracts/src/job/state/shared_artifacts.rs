@@ -17,7 +17,7 @@ pub struct SharedArtifacts {
     pub named: BTreeMap<String, SharedArtifact>,
     /// The tasks that made each change, by the change's key. Each is paired with the value of `restarts` at the time.
     authors: BTreeMap<ToolCallId, Vec<(TaskId, u64)>>,
-    /// For each task, the value of `restarts` just after the task last restarted.
+    /// For each task, the job-wide count of task restarts (`restarts`) just after that task's latest restart.
     restarted: BTreeMap<TaskId, u64>,
     restarts: u64,
 }

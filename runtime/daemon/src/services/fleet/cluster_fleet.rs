@@ -138,8 +138,8 @@ impl ClusterFleet {
         );
     }
 
-    /// Reads archived facts whenever the live nodes or the fleet's control rows change. Gossip may not
-    /// deliver the last facts of a departed node, or facts announced through those rows.
+    /// Reads facts from the shared archive whenever the set of live nodes or the rows in `ControlSpace::Fleet` change.
+    /// Gossip alone might miss the last facts of a node that has left, or facts that a change to those rows announces.
     async fn catch_up(&self, knowledge: &KnowledgeHandle) {
         let mut polls = self.cluster.subscribe_to_polls();
         let mut seen = None;

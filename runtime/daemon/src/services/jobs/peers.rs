@@ -124,7 +124,8 @@ impl JobServiceInner {
             .all(|need| cards.values().any(|card| is_offered(need, &card.offers)))
     }
 
-    /// Updates this node's card if its resources or its number of slots have changed, or it has started to drain.
+    /// Updates the `NodeCard` that this node publishes to the cluster, if its resources, slot count or draining state have
+    /// changed.
     pub(super) async fn publish_card(&self) -> Result<(), UserError> {
         let offers = self.with_admission(|admission| admission.offers()).await?;
         let change = |card: &mut NodeCard| {

@@ -24,7 +24,8 @@ const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// Maximum number of jobs that a stage waits for. The oldest are chosen.
 const AWAITED_MAX: usize = 1000;
 
-/// Maximum number of pre-rollout jobs that are counted for the baseline, and of jobs searched per tenant to find them.
+/// Maximum number of pre-rollout jobs that are counted for the baseline. They are taken from the latest [`SEARCHED_MAX`]
+/// jobs of each tenant.
 const EARLIER_MAX: usize = 200;
 const SEARCHED_MAX: usize = 2000;
 

@@ -74,7 +74,8 @@ const LIKELY_PROBABILITY_MIN: f64 = 0.85;
 const ESTABLISHED_PROBABILITY_MIN: f64 = 0.7;
 const ESTABLISHED_RUNS: u32 = 100;
 
-/// A convention is shown to at most this share of runs until it has `TRIAL_RUNS` runs both shown and withheld.
+/// Maximum probability of showing a convention during its trial. The cap applies once the convention has been shown in two
+/// runs, and until the shown and the withheld group each have `TRIAL_RUNS` runs.
 const TRIAL_SHARE_MAX: f64 = 0.75;
 const TRIAL_RUNS: f64 = 4.0;
 

@@ -160,8 +160,8 @@ fn remove_if_equal<T: PartialEq>(items: &mut BTreeMap<u64, T>, seq: u64, item: &
     }
 }
 
-/// Estimates the bytes of a B-tree per item of this size. A node holds up to 11 items and three words, including the
-/// allocator's. Insertion in ascending order leaves six items per node.
+/// Estimates a B-tree's memory use per item, for items of `item` bytes. A node has room for 11 items, plus 24 bytes of node
+/// and allocator overhead. Inserting in ascending order leaves six items in each node.
 pub(super) const fn btree_bytes_per_item(item: usize) -> usize {
     (11 * item + 24).div_ceil(6)
 }

@@ -539,8 +539,8 @@ fn is_well_formed(fact: &Fact) -> bool {
     }
 }
 
-/// The tolerated clock skew. Facts dated further ahead are buffered. Real clocks differ by seconds, and forged times by
-/// years.
+/// Maximum tolerated clock skew. A fact dated further in the future is buffered until it is due. One minute is enough,
+/// because honest clocks differ by seconds, whereas forged timestamps are typically years ahead.
 pub const FUTURE_MS_MAX: u64 = 60_000;
 
 /// The retention of an outage's signal, in milliseconds. An outage applies for at most two hours, and a new one may
@@ -552,7 +552,8 @@ fn is_expired_outage(signal: &Signal, now: u64) -> bool {
     signal.body.is_outage() && now.saturating_sub(signal.created.0) > OUTAGE_RETENTION_MS
 }
 
-/// Agents can propose no more actions once a tenant has this many live actions in a scope tree.
+/// Maximum number of action signals, excluding revoked and retired ones, per tenant and scope tree. At this limit, new ones
+/// from agents are rejected. People and bundles can still add them.
 pub const ACTIONS_PER_TREE_MAX: usize = 4_096;
 
 impl Replica {

@@ -33,7 +33,8 @@ pub const IN_USE: u8 = 150;
 /// A node's revised outcome of a run, after a person's verdict. The key is the receipt's ID.
 pub const REVISION: u8 = 151;
 
-/// The frequency of each objection or tool error. The key is the scope's ID and a hash of the lessons' trigger.
+/// Counts the tasks in which each check objection or tool error occurred. The key is the scope's ID. For tool errors, it is
+/// followed by a hash of the tool's name and version.
 pub const RECURRENCE: u8 = 152;
 
 /// The number of runs that were shown a lesson.
@@ -45,8 +46,9 @@ pub const COSTS: u8 = 154;
 /// Marks a model reply that was used in work that a person rejected. The key is the reply's hash.
 pub const REJECTED_REPLY: u8 = 155;
 
-/// Relevance feedback for one of a lesson's tasks: for each of its words, the number of successful tasks that
-/// contained the word. The key is the hash of the task's document. The content has only counts, no words.
+/// Relevance feedback for a task that taught a lesson. For each word of that task, it counts the tasks that contained the
+/// word and succeeded with the lesson. The key is the task's `DocumentId::hash`. The content holds only the counts, not the
+/// words.
 pub const TERM_FEEDBACK: u8 = 156;
 
 /// Tells peers to purge their database files after an erasure that removed tasks but left their lessons. The content is the

@@ -1,8 +1,8 @@
 //! The writes that other jobs have made for a table's rows.
 //!
-//! Only the last job that wrote for a row reflects the current external state, because it may have reversed earlier
-//! writes. Its writes are therefore replayed for identical calls, and any other evidence of an earlier write requires a
-//! person's approval.
+//! A job may reverse the writes of earlier jobs, so only the last job that wrote for a row reflects the current external
+//! state. A call that is identical to one of that job's writes gets the recorded result. If there is any other sign that
+//! the write was already made, the call needs a person's approval.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -436,8 +436,8 @@ impl JournalBuffer {
         Some((self.job.node_index(&subplan.id)?, subplan.until.as_ref()?))
     }
 
-    /// Whether a task's outcome report must wait until its repeating subplan has ended, because the report includes the
-    /// lesson from the subplan's round.
+    /// Whether a task's outcome report must wait for its subplan to end. This applies to a task that was redone because the
+    /// subplan's `until` condition was not met, since the report includes a lesson if the subplan then succeeds.
     fn awaits_round(&self, task_id: TaskId) -> bool {
         let fixed = self.redone_subplan(task_id);
         fixed.is_some_and(|(subplan, _)| !self.job.nodes[subplan].is_complete())

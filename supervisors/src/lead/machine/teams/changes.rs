@@ -40,7 +40,8 @@ pub(crate) fn artifact_owners(
         .unwrap_or_default()
 }
 
-/// Returns the newest version of the artifact that a role would change in a subtask.
+/// Returns the digest of the latest version of the artifact that a subtask of `parent` would propose changes to, if that
+/// subtask ran in `role`.
 pub(crate) fn newest_for_subtask(
     job: &JobState,
     roles: &Roles,

@@ -35,7 +35,7 @@ const CHARGE_INTERVAL_MS: u64 = 1000;
 /// A lead's links to its child jobs. They are not persisted: the next lead rebuilds them from the journal.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ChildLinks {
-    /// The tasks whose child is waiting for a run.
+    /// The tasks whose child job is waiting to be started or resumed.
     pub(crate) queue: VecDeque<TaskId>,
     /// The latest order and report for each child that is running or being cancelled.
     links: BTreeMap<TaskId, (Arc<ChildOrder>, Option<Box<ChildReport>>)>,

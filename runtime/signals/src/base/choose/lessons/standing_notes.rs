@@ -1,5 +1,6 @@
-//! Selects the standing notes of a run. Unlike other conventions, they are rarely withheld unless they seem harmful,
-//! which keeps prompts cacheable.
+//! Selects a run's standing notes: lessons about frequent mistakes, which are shown whether or not they resemble the task.
+//! Withholding a note changes the cached prompt, so notes are withheld less often than other lessons, unless they seem
+//! harmful.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
