@@ -375,7 +375,7 @@ impl CriticBehavior {
             },
             input: input_json(&started.material()),
             work: Some(work.body.bytes())
-                .filter(|_| author.makes_data())
+                .filter(|_| author.has_json_output())
                 .and_then(|body| serde_json::from_slice(body).ok())
                 .unwrap_or_else(|| String::from_utf8_lossy(work.body.bytes()).into()),
         })

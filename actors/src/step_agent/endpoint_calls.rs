@@ -13,7 +13,7 @@ use ractor::ActorProcessingErr;
 
 use super::mismatch::request_blob;
 use super::question::quoted_objection;
-use super::references::{ReferenceResolver, ResolveRejection};
+use super::references::{ReferenceResolver, UnresolvedReferenceReply};
 use super::state::{AgentMessage, AgentStage, AgentState, RunningProgram};
 use crate::program_loop::ProgramRequest;
 
@@ -132,11 +132,11 @@ impl AgentState {
     /// request is first translated to an [`AskRequest`].
     pub(super) fn on_resolved(
         &mut self,
-        resolved: Result<ModelRequest, ResolveRejection>,
+        resolved: Result<ModelRequest, UnresolvedReferenceReply>,
     ) -> Result<(), ActorProcessingErr> {
         let request = match resolved {
             Ok(request) => request,
-            Err(ResolveRejection(reply)) => {
+            Err(UnresolvedReferenceReply(reply)) => {
                 self.warn_if_refused(&reply)?;
                 return self.send_to_program(Some(&RuntimeMessage::from(&*reply)));
             }

@@ -29,7 +29,7 @@ use super::endpoint_calls::translate_to_question;
 use super::model_attempt::{ModelAttempt, ModelAttemptContext};
 use super::model_calls::{call_details, model_failure, resolve_fallback, stored_reply};
 use super::question::{question_error, request_from_question};
-use super::references::{ReferenceResolver, ResolveRejection};
+use super::references::{ReferenceResolver, UnresolvedReferenceReply};
 use super::stored_requests::encode_chained;
 use crate::agent::AgentFailure;
 use crate::gate::{CallOrigin, Gate};
@@ -115,7 +115,7 @@ impl CallTask<'_> {
             tenant: self.spec.tenant.clone(),
             task_states: BTreeMap::new(),
         };
-        if let Err(ResolveRejection(reply)) = Box::pin(history.resolve(&mut raw)).await {
+        if let Err(UnresolvedReferenceReply(reply)) = Box::pin(history.resolve(&mut raw)).await {
             return Ok(AskReply::from(&*reply));
         }
         let mut request = Arc::new(ModelRequest {

@@ -63,9 +63,9 @@ pub(super) struct ReferenceResolver {
 }
 
 /// The error reply for a request whose references cannot be resolved.
-pub(super) struct ResolveRejection(pub(super) Box<ModelReply>);
+pub(super) struct UnresolvedReferenceReply(pub(super) Box<ModelReply>);
 
-impl From<UserError> for ResolveRejection {
+impl From<UserError> for UnresolvedReferenceReply {
     fn from(error: UserError) -> Self {
         let status = if error.code == &codes::REQUEST_INVALID {
             400
@@ -76,12 +76,12 @@ impl From<UserError> for ResolveRejection {
     }
 }
 
-fn not_found(field: &str, id: &str, code: &str) -> ResolveRejection {
+fn not_found(field: &str, id: &str, code: &str) -> UnresolvedReferenceReply {
     let message = format!(
         "`{field}` names `{id:.100}`, which is in none of the tenant's jobs: send the whole conversation"
     );
     let object = Object::default().with("code", code).with("param", field);
-    ResolveRejection(Box::new(rejection_reply(
+    UnresolvedReferenceReply(Box::new(rejection_reply(
         &UserError::new(&codes::REQUEST_INVALID, message),
         400,
         &object,
@@ -98,7 +98,7 @@ fn remember_state(named: &mut ReferencedStates, reply: &ModelReply) {
     }
 }
 
-fn check_size(bytes: usize) -> Result<(), ResolveRejection> {
+fn check_size(bytes: usize) -> Result<(), UnresolvedReferenceReply> {
     let message = || {
         format!(
             "the conversation with the items that it refers to exceeds {CONVERSATION_BYTES_MAX} bytes: shorten it"
@@ -112,7 +112,7 @@ fn check_size(bytes: usize) -> Result<(), ResolveRejection> {
 
 impl ReferenceResolver {
     /// Resolves all of a request's references, and measures its size.
-    pub(super) async fn resolve(mut self, request: &mut RawRequest) -> Result<(), ResolveRejection> {
+    pub(super) async fn resolve(mut self, request: &mut RawRequest) -> Result<(), UnresolvedReferenceReply> {
         let mut named = ReferencedStates::new();
         if request.api == ModelApi::Responses {
             let has_references = request.items.iter().any(|item| parse_reference(item).is_some());
@@ -158,7 +158,7 @@ impl ReferenceResolver {
         &self,
         request: &RawRequest,
         named: &mut ReferencedStates,
-    ) -> Result<Vec<String>, ResolveRejection> {
+    ) -> Result<Vec<String>, UnresolvedReferenceReply> {
         let mut reader = RequestReader::new(Arc::clone(&self.store));
         let mut turns = vec![client_items(request)];
         let mut bytes = 0;
@@ -191,7 +191,7 @@ impl ReferenceResolver {
         &self,
         items: Vec<String>,
         named: &mut ReferencedStates,
-    ) -> Result<Vec<String>, ResolveRejection> {
+    ) -> Result<Vec<String>, UnresolvedReferenceReply> {
         let mut known = BTreeMap::new();
         let mut filled = Vec::with_capacity(items.len());
         let mut bytes = 0;

@@ -25,7 +25,7 @@ use serde_json::Value;
 use tokio::sync::{SetOnce, mpsc, oneshot};
 use tokio::task::JoinSet;
 
-use super::references::ResolveRejection;
+use super::references::UnresolvedReferenceReply;
 use super::resemblance::Resemblance;
 use crate::agent::{AgentEvent, AgentFailure};
 use crate::dispatch::{CallOrder, DeclaredStep};
@@ -80,7 +80,7 @@ pub(super) enum AgentMessage {
     /// A request that can run beside the open model calls is queued in the inbox.
     AskQueued,
     /// The references in a model endpoint call have been resolved.
-    Resolved(Box<Result<ModelRequest, ResolveRejection>>),
+    Resolved(Box<Result<ModelRequest, UnresolvedReferenceReply>>),
     /// A text filter has ended, with this output.
     Filtered {
         written: Vec<u8>,

@@ -75,7 +75,7 @@ pub(super) async fn start(
         reason,
     };
     Ok(PreparedWork::RunProgram(Box::new(StartedProgram {
-        process: Box::new(SingleCallProgram::new(call, role.makes_data())),
+        process: Box::new(SingleCallProgram::new(call, role.has_json_output())),
         // The tool has its own time limit; this one covers the retry delays.
         begin: begin_message(ports, task, role, SECONDS_MAX, material),
         inbox: None,

@@ -142,7 +142,7 @@ impl ReadyRole {
 
     /// Whether the role's output contract is JSON. Text output is never treated as JSON, even if it parses as
     /// such.
-    pub fn makes_data(&self) -> bool {
+    pub fn has_json_output(&self) -> bool {
         self.spec.output != TEXT
     }
 

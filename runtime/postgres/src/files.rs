@@ -16,7 +16,7 @@ use anthill_contracts::ports::cluster::StoreFuture;
 use anthill_contracts::ports::files::{FileFilter, FileKey, FileKind, FileStore, StoredFile};
 use anthill_contracts::ports::services::Upload;
 use anthill_contracts::ports::store::StoreError;
-use anthill_store::{DirectoryFiles, StagedUpload};
+use anthill_store::{LocalFileStore, StagedUpload};
 use tokio::sync::Mutex;
 use tokio_postgres::Row;
 
@@ -55,7 +55,7 @@ const REMOVE: &str = "
 #[derive(Clone)]
 pub struct PgFiles {
     database: Database,
-    cache: DirectoryFiles,
+    cache: LocalFileStore,
     /// Locks, striped by digest, so that jobs that need the same item download it once.
     downloads: Arc<[Mutex<()>; DOWNLOADS_MAX]>,
 }
@@ -68,7 +68,7 @@ enum DownloadedFile {
 
 impl PgFiles {
     /// Creates a store that caches items in a directory of its own.
-    pub fn new(database: Database, cache: DirectoryFiles) -> Self {
+    pub fn new(database: Database, cache: LocalFileStore) -> Self {
         Self {
             database,
             cache,
@@ -86,7 +86,7 @@ impl PgFiles {
     }
 
     /// Copies the items of a data directory that the database lacks, and reads all items back. Returns the item count.
-    pub async fn import(database: Database, source: DirectoryFiles) -> Result<u64, StoreError> {
+    pub async fn import(database: Database, source: LocalFileStore) -> Result<u64, StoreError> {
         let files = Self::new(database, source);
         let mut count = 0;
         for kind in KINDS {

@@ -40,4 +40,4 @@ pub use sqlite::{
     CheckStage, ControlDb, Damage, ExportedFrame, ExportedPage, KnowledgeDb, SqliteStore, StoreOptions,
     backup, check_formats, check_integrity, verify_audit_log,
 };
-pub use uploads::{DirectoryFiles, StagedUpload, UploadFolder};
+pub use uploads::{LocalFileStore, StagedUpload, UploadFolder};

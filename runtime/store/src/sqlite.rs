@@ -358,7 +358,7 @@ impl SqliteStore {
 
     /// Records costs that belong to no job. They are stored in the same table as the costs of removed jobs.
     pub(crate) async fn add_costs(&self, costs: views::HourlyCosts) -> Result<(), StoreError> {
-        self.write_removal(|| WriteOp::AddCosts(costs.clone())).await
+        self.write_low_priority(|| WriteOp::AddCosts(costs.clone())).await
     }
 
     /// Erases deleted data from the journal and projection files.
@@ -375,7 +375,10 @@ impl SqliteStore {
     }
 
     /// Submits a removal to the writer. While the queue is full, waits and retries so that appends take priority.
-    async fn write_removal(&self, removal: impl Fn() -> WriteOp + Send + Sync) -> Result<(), StoreError> {
+    async fn write_low_priority(
+        &self,
+        removal: impl Fn() -> WriteOp + Send + Sync,
+    ) -> Result<(), StoreError> {
         loop {
             match self.write(removal()).await {
                 Err(StoreError::Busy { .. }) => tokio::time::sleep(REMOVAL_RETRY_DELAY).await,
@@ -557,7 +560,7 @@ impl JournalStore for SqliteStore {
                 last_seq,
                 costs: costs.clone(),
             };
-            self.write_removal(removal).await?;
+            self.write_low_priority(removal).await?;
             ::metrics::counter!(metrics::REMOVED_JOBS).increment(1);
             Ok(())
         })
@@ -591,7 +594,7 @@ impl BlobStore for SqliteStore {
                 let (looked, piece) = looking.await?;
                 sweep = looked;
                 let Some(piece) = piece else { break };
-                self.write_removal(|| WriteOp::Sweep(piece.clone())).await?;
+                self.write_low_priority(|| WriteOp::Sweep(piece.clone())).await?;
             }
             // Deleted blobs must not remain in the cache.
             owner.blob_cache.clear();

@@ -29,7 +29,7 @@ use crate::sqlite::failure::{io_failure, stopped_error};
 
 mod directory_files;
 
-pub use directory_files::DirectoryFiles;
+pub use directory_files::LocalFileStore;
 
 /// Maximum total size of an archive's files, in bytes.
 const ARCHIVE_BYTES_MAX: u64 = 1024 * 1024 * 1024;

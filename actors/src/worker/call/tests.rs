@@ -48,14 +48,14 @@ fn arguments_are_literal_or_taken_from_sources() {
 }
 
 /// What the program says when it is answered this, after it has asked for its call.
-fn said(answer: &RuntimeMessage, makes_data: bool) -> ProgramMessage {
+fn said(answer: &RuntimeMessage, has_json_output: bool) -> ProgramMessage {
     let call = ToolCallRequest {
         key: String::new(),
         name: "sum".to_owned(),
         args: Map::new(),
         reason: String::new(),
     };
-    let mut program = SingleCallProgram::new(call.clone(), makes_data);
+    let mut program = SingleCallProgram::new(call.clone(), has_json_output);
     assert_eq!(
         program.respond(b"{}"),
         (Duration::ZERO, ProgramMessage::Tool(call))
@@ -134,7 +134,7 @@ fn the_call_result_is_the_output() {
         (result(false, false, "no such unit"), true, failed("no such unit")),
         (RuntimeMessage::Rejected(vec![flaw]), false, failed("too short")),
     ];
-    for (answer, makes_data, expected) in table {
-        assert_eq!(said(&answer, makes_data), expected);
+    for (answer, has_json_output, expected) in table {
+        assert_eq!(said(&answer, has_json_output), expected);
     }
 }

@@ -11,7 +11,7 @@ use anthill_contracts::ports::files::{FileFilter, FileKey, FileKind, FileStore};
 use anthill_contracts::ports::store::StoreError;
 use anthill_postgres::Database;
 use anthill_postgres::files::PgFiles;
-use anthill_store::{DirectoryFiles, UploadFolder};
+use anthill_store::{LocalFileStore, UploadFolder};
 use tracing::warn;
 
 use crate::generated_files;
@@ -45,7 +45,7 @@ impl DaemonFiles {
     pub fn open(data_dir: &Path, database: Option<&Database>) -> Result<Self, StoreError> {
         let root = database.map_or_else(|| data_dir.to_owned(), |_| data_dir.join(CACHE));
         let local = Arc::new(UploadFolder::open(&root)?);
-        let directory = DirectoryFiles::new(Arc::clone(&local));
+        let directory = LocalFileStore::new(Arc::clone(&local));
         let shared = database.map(|database| PgFiles::new(database.clone(), directory.clone()));
         let store: Arc<dyn FileStore> = match shared.clone() {
             Some(shared) => Arc::new(shared),
@@ -97,7 +97,7 @@ impl DaemonFiles {
 
     /// Deletes this node's cached copies of removed items.
     pub(crate) async fn drop_removed_copies(&self) -> Result<(), StoreError> {
-        let cache = DirectoryFiles::new(Arc::clone(&self.local));
+        let cache = LocalFileStore::new(Arc::clone(&self.local));
         for kind in [FileKind::Upload, FileKind::Bundle]
             .into_iter()
             .filter(|_| self.is_shared())
@@ -136,6 +136,6 @@ impl DaemonFiles {
 /// Copies the uploads and pushed bundles of a locked data directory to a database, verifies the copies, and returns
 /// their number. A repeated call copies only what is missing.
 pub async fn import(data_dir: &Path, database: &Database) -> Result<u64, UserError> {
-    let source = DirectoryFiles::new(Arc::new(UploadFolder::open(data_dir)?));
+    let source = LocalFileStore::new(Arc::new(UploadFolder::open(data_dir)?));
     Ok(PgFiles::import(database.clone(), source).await?)
 }

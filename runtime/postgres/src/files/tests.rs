@@ -29,9 +29,9 @@ impl Bed {
         self.postgres.psql(&self.url, sql).trim().to_owned()
     }
 
-    fn directory(&self, name: &str) -> DirectoryFiles {
+    fn directory(&self, name: &str) -> LocalFileStore {
         let folder = UploadFolder::open(&self.folder.path().join(name));
-        DirectoryFiles::new(Arc::new(folder.expect("it opens")))
+        LocalFileStore::new(Arc::new(folder.expect("it opens")))
     }
 
     fn node(&self, name: &str) -> PgFiles {

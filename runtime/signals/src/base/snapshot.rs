@@ -191,7 +191,7 @@ impl KnowledgeBase {
             let exposures = decided.exposures.iter();
             let conventions = exposures.filter(|one| one.chosen == SelectionReason::Convention);
             let has_harmed =
-                |id: &SignalId| view.is_some_and(|view| has_harmed_on_trial(&self.store, view, *id));
+                |id: &SignalId| view.is_some_and(|view| should_end_trial_for_harm(&self.store, view, *id));
             banned.extend(conventions.map(|one| one.signal).filter(has_harmed));
             if banned.len() == before {
                 return self.issue_receipt(ask, decided, now);
@@ -265,7 +265,7 @@ impl KnowledgeBase {
 }
 
 /// Returns whether the live evidence shows enough harm to end a lesson's trial as a convention.
-fn has_harmed_on_trial(held: &FactStore, view: &BeliefCache, lesson: SignalId) -> bool {
+fn should_end_trial_for_harm(held: &FactStore, view: &BeliefCache, lesson: SignalId) -> bool {
     held.replica.has_harm(lesson)
         && Contrast::read(
             &held.reader(view, view.computed_at()),

@@ -206,7 +206,7 @@ pub fn gain(
 ) -> KnowledgeGain {
     let mut control = StratifiedDifference::default();
     let mut all = TreatmentSums::default();
-    let mut kinds: BTreeMap<ScopeId, ScopeArms> = BTreeMap::new();
+    let mut kinds: BTreeMap<ScopeId, ScopeOutcomeSums> = BTreeMap::new();
     let mut strata = Vec::new();
     for (scope, arms) in arms_by_scope(replica, now, params, &weight) {
         all.accumulate(&arms);
@@ -219,7 +219,7 @@ pub fn gain(
     for (key, arms) in arms_by_key(replica, now, params, &weight) {
         kinds.entry(key.scope).or_default().exposures.accumulate(&arms);
     }
-    let kinds: Vec<ScopeArms> = kinds.into_values().filter(ScopeArms::has_runs).collect();
+    let kinds: Vec<ScopeOutcomeSums> = kinds.into_values().filter(ScopeOutcomeSums::has_runs).collect();
     let by_control = control.estimate(1.0);
     let by_withheld = extrapolate_withheld(&kinds);
     let combined = match (by_control, by_withheld) {
@@ -237,12 +237,12 @@ pub fn gain(
 
 /// One scope's outcome sums, counted per run (`runs`) and per shown or withheld signal (`exposures`).
 #[derive(Debug, Clone, Copy, Default)]
-struct ScopeArms {
+struct ScopeOutcomeSums {
     runs: TreatmentSums,
     exposures: TreatmentSums,
 }
 
-impl ScopeArms {
+impl ScopeOutcomeSums {
     fn has_runs(&self) -> bool {
         self.runs.with_n >= RUNS_MIN && self.exposures.with_n >= RUNS_MIN
     }
@@ -269,7 +269,7 @@ fn probability_drop(probability: f64, odds: f64) -> f64 {
 ///
 /// Every selected signal is withheld with the same probability, so the withheld ones are a random sample of all shown
 /// signals. The log odds that explain the outcomes of runs without a signal are therefore the mean log odds per signal.
-fn extrapolate_withheld(kinds: &[ScopeArms]) -> Option<EffectEstimate> {
+fn extrapolate_withheld(kinds: &[ScopeOutcomeSums]) -> Option<EffectEstimate> {
     let mut contrast = StratifiedDifference::default();
     for kind in kinds {
         contrast.add(&kind.exposures);
@@ -277,14 +277,15 @@ fn extrapolate_withheld(kinds: &[ScopeArms]) -> Option<EffectEstimate> {
     if contrast.runs < RUNS_MIN {
         return None;
     }
-    let sum =
-        |of: fn(&ScopeArms, f64) -> f64, odds: f64| kinds.iter().map(|kind| of(kind, odds)).sum::<f64>();
+    let sum = |of: fn(&ScopeOutcomeSums, f64) -> f64, odds: f64| {
+        kinds.iter().map(|kind| of(kind, odds)).sum::<f64>()
+    };
     // Bisection finds the only root of an increasing function. After forty steps the error is negligible.
     let mut low = -LOG_ODDS_MAX;
     let mut high = LOG_ODDS_MAX;
     for _ in 0..40 {
         let middle = f64::midpoint(low, high);
-        if sum(ScopeArms::withheld_gain, middle) < contrast.sum {
+        if sum(ScopeOutcomeSums::withheld_gain, middle) < contrast.sum {
             low = middle;
         } else {
             high = middle;
@@ -294,9 +295,9 @@ fn extrapolate_withheld(kinds: &[ScopeArms]) -> Option<EffectEstimate> {
     let slope = |of| sum(of, odds + LOG_ODDS_STEP) - sum(of, odds - LOG_ODDS_STEP);
     let runs: f64 = kinds.iter().map(|kind| kind.runs.with_n).sum();
     Some(EffectEstimate {
-        value: sum(ScopeArms::total_gain, odds) / runs,
-        error: contrast.variance.sqrt() * slope(ScopeArms::total_gain)
-            / slope(ScopeArms::withheld_gain)
+        value: sum(ScopeOutcomeSums::total_gain, odds) / runs,
+        error: contrast.variance.sqrt() * slope(ScopeOutcomeSums::total_gain)
+            / slope(ScopeOutcomeSums::withheld_gain)
             / runs,
         runs: contrast.runs,
     })

@@ -55,12 +55,12 @@ const ASSUMED_SCOPES: f64 = 8.0;
 /// The pooling estimates for each family of sibling scopes, as of the last time that beliefs were computed.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Shrinkage {
-    families: BTreeMap<ScopeId, ScopeFamily>,
+    families: BTreeMap<ScopeId, ChildScopeEstimates>,
 }
 
 /// The estimates for the children of one scope.
 #[derive(Debug, Clone, PartialEq, Default)]
-struct ScopeFamily {
+struct ChildScopeEstimates {
     tau2: f64,
     /// Each signal's evidence, as weighted for a run of the given bundle class.
     members: BTreeMap<(SignalId, BundleClass), FamilySignal>,
@@ -140,7 +140,7 @@ impl Shrinkage {
             scopes.insert(key.scope);
             bundles.insert(key.bundle);
         }
-        let mut families: BTreeMap<ScopeId, ScopeFamily> = BTreeMap::new();
+        let mut families: BTreeMap<ScopeId, ChildScopeEstimates> = BTreeMap::new();
         for ((above, signal), (scopes, bundles)) in &told {
             for bundle in bundles {
                 let slow = |scope| slow(*signal, *bundle, scope);
@@ -283,7 +283,10 @@ fn limit_by_prior(variance: f64, params: &Params) -> f64 {
 
 /// Returns each scope's outlier weight, from 0 to 1: how far its probability of being an outlier exceeds the prior. That
 /// probability depends on whether the sibling scopes predict the gains of its signals better than the prior alone does.
-fn estimate_outlier_weights(family: &ScopeFamily, params: &Params) -> BTreeMap<(ScopeId, BundleClass), f64> {
+fn estimate_outlier_weights(
+    family: &ChildScopeEstimates,
+    params: &Params,
+) -> BTreeMap<(ScopeId, BundleClass), f64> {
     let widest = params.prior_sd.powi(2);
     let mut odds: BTreeMap<(ScopeId, BundleClass), f64> = BTreeMap::new();
     let compared = family.members.iter().filter(|(_, member)| member.means.len() > 1);

@@ -41,7 +41,7 @@ static RULES: LazyLock<[RedactionRule; 12]> = LazyLock::new(|| {
         RedactionRule::new(IP_V6, ADDRESS, locate_ip_address),
         RedactionRule::new(numbers::IBAN, NUMBER, numbers::locate_iban),
         RedactionRule::new(keys::BASE64, SECRET, keys::locate_base64),
-        RedactionRule::new(keys::WORD, SECRET, keys::locate_word),
+        RedactionRule::new(keys::WORD, SECRET, keys::locate_key_in_word),
         RedactionRule::new(numbers::LONG, NUMBER, numbers::locate_long),
         RedactionRule::new(numbers::LABELLED, NUMBER, numbers::locate_labelled),
     ]

@@ -20,9 +20,9 @@ use crate::sqlite::failure::{io_failure, stopped_error};
 
 /// The file store of a single daemon, and the cache of a node in a cluster.
 #[derive(Clone)]
-pub struct DirectoryFiles(Arc<UploadFolder>);
+pub struct LocalFileStore(Arc<UploadFolder>);
 
-impl DirectoryFiles {
+impl LocalFileStore {
     pub const fn new(folder: Arc<UploadFolder>) -> Self {
         Self(folder)
     }
@@ -45,7 +45,7 @@ impl DirectoryFiles {
     }
 }
 
-impl FileStore for DirectoryFiles {
+impl FileStore for LocalFileStore {
     fn put_upload(
         &self,
         tenant: TenantId,

@@ -315,7 +315,7 @@ fn concurrent_uploads_are_limited_overall_and_per_tenant() {
 #[tokio::test]
 async fn a_directory_conforms_as_a_file_store() {
     let Bed { folder, uploads } = bed();
-    let files = DirectoryFiles::new(Arc::new(uploads));
+    let files = LocalFileStore::new(Arc::new(uploads));
     let subject = anthill_conformance::files::Subject {
         stores: [Arc::new(files.clone()), Arc::new(files.clone())],
         age: Box::new(move |key| {

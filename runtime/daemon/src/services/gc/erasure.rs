@@ -39,7 +39,7 @@ const JOB_ID_BYTES: usize = 30;
 
 impl Collector {
     /// Runs an erasure for a caller. It continues even if the caller stops waiting.
-    pub(super) async fn erase_in_round(
+    pub(super) async fn erase_in_background(
         self: &Arc<Self>,
         caller: Caller,
         request: ErasureRequest,

@@ -59,7 +59,7 @@ impl Collector {
             let collector = Arc::clone(&collector);
             Box::pin(async move {
                 collector.ensure_leader()?;
-                collector.erase_in_round(caller, request).await
+                collector.erase_in_background(caller, request).await
             })
         });
         let collector = Arc::clone(self);
@@ -114,7 +114,7 @@ impl Collector {
         let cluster = &self.arguments.cluster;
         cluster.require_format(LABELS_FORMAT, "erasure").await?;
         if cluster.is_leader() {
-            return self.erase_in_round(caller.clone(), request).await;
+            return self.erase_in_background(caller.clone(), request).await;
         }
         self.forward(ERASE_TOPIC, &(caller, request)).await
     }

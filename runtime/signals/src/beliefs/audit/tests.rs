@@ -266,7 +266,7 @@ fn estimated_log_odds_are_clamped() {
             without_n: 100.0,
             without_y: 0.0,
         };
-        let mut kind = ScopeArms {
+        let mut kind = ScopeOutcomeSums {
             runs: arms,
             exposures: arms,
         };

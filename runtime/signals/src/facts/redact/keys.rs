@@ -27,7 +27,7 @@ const RANDOM_MIN: usize = 24;
 /// Minimum length of an unbroken run of letters and digits that is unusual in a name.
 const RUN_MIN: usize = 12;
 
-/// Locates a Base64 secret. Paths and assignments use the same alphabet, so they are left to `locate_word`,
+/// Locates a Base64 secret. Paths and assignments use the same alphabet, so they are left to `locate_key_in_word`,
 /// which masks only their random parts.
 pub(super) fn locate_base64(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
     let value = match found.text.split_once('=') {
@@ -39,7 +39,7 @@ pub(super) fn locate_base64(found: &RedactionCandidate<'_>) -> Option<Range<usiz
     (is_encoded && value.contains(char::is_uppercase) && is_random(value)).then(|| found.suffix_range(value))
 }
 
-pub(super) fn locate_word(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
+pub(super) fn locate_key_in_word(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
     let word = found.text;
     let has_prefix = PREFIX.find(word).is_some_and(|prefix| {
         let rest = &word[prefix.end()..];

@@ -116,7 +116,7 @@ fn evaluate_call(
 
 impl<B: MutantConfig> Lead<B> {
     /// Executes a non-waiting artifact call, and returns the order for the calling agent.
-    pub(crate) fn use_artifact(
+    pub(crate) fn execute_artifact_call(
         &mut self,
         by: TaskId,
         intent: &CallIntent,

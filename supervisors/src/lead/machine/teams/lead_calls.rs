@@ -48,7 +48,7 @@ impl<B: MutantConfig> Lead<B> {
                 }
                 | LeadCall::AppendArtifact { name, .. }
                 | LeadCall::EditArtifact { name, .. }),
-            ) => self.use_artifact(from.task_id, intent, &name.0, call),
+            ) => self.execute_artifact_call(from.task_id, intent, &name.0, call),
             read => read
                 .clone()
                 .and_then(|read| self.start_waits(from, intent, read))
