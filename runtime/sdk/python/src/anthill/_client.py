@@ -7,12 +7,16 @@ import uuid
 from collections.abc import Generator, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 from urllib.parse import quote, urlencode
 
 from ._errors import AnthillError, JobError
 from ._http import Transport, delay, is_transient
+from ._options import Budget, JobOptions, OutcomeOptions, RecallOptions
 from ._wire import decode, encode
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 Row = dict[str, Any]
 
@@ -63,7 +67,7 @@ class Client:
         *,
         idempotency_key: str | None = None,
         traceparent: str | None = None,
-        **job: Any,
+        **job: "Unpack[JobOptions]",
     ) -> str:
         """Submits a job for a bundle or a worker's role, and returns its ID. `job` has further keys of a job file."""
         body = {"name": bundle, "bundle": bundle, "goal": goal, **{k: v for k, v in job.items() if v is not None}}
@@ -113,7 +117,7 @@ class Client:
         """Cancels a job permanently, and returns how it ended."""
         return dict(self._change(f"/jobs/{_part(job_id)}/cancel", None))
 
-    def resume(self, job_id: str, *, budget: Mapping[str, Any] | None = None, model: str | None = None) -> None:
+    def resume(self, job_id: str, *, budget: Budget | None = None, model: str | None = None) -> None:
         """Resumes a paused job, optionally with higher limits. A table retries its failed rows, on `model` if given."""
         self._change(f"/jobs/{_part(job_id)}/resume", {"budget": budget, **({"model": model} if model else {})})
 
@@ -269,12 +273,12 @@ class Client:
         """Denies a call. The agent reads the reason."""
         return dict(self._change(f"/approvals/{_part(approval_id)}/deny", {"because": because}))
 
-    def recall(self, /, task: str, **fields: Any) -> Row:
+    def recall(self, /, task: str, **fields: "Unpack[RecallOptions]") -> Row:
         """Returns lessons and a receipt. `fields` are `kind`, `tags`, `tokens_max`, `options` and `episode`."""
         # The episode makes a retry return the same receipt.
         return self._knowledge("recall", {"task": task, **fields, "episode": fields.get("episode") or uuid.uuid4().hex})
 
-    def outcome(self, /, receipt: str, score: float, **fields: Any) -> Row:
+    def outcome(self, /, receipt: str, score: float, **fields: "Unpack[OutcomeOptions]") -> Row:
         """Reports a score from 0 to 1. `fields` are `cost`, `tried`, `why`, `evidence` and `used`.
 
         With a key of the class `human` it replaces an earlier outcome, and `comment` and `answer` become a lesson.

@@ -38,7 +38,10 @@ class NoEffect(Exception):
 
 
 class StepFailed(Exception):
-    """A step or tool call failed or was denied. With `unknown`, its outcome is unknown."""
+    """A step or tool call failed or was denied. With `unknown`, its outcome is unknown.
+
+    If the step's function raised an exception, this is also an instance of that exception's class.
+    """
 
     def __init__(self, text: str, unknown: bool = False) -> None:
         super().__init__(text)

@@ -8,8 +8,10 @@ from typing import Any
 
 from ._check import Check, ascore, score
 from ._errors import AnthillError, PermanentError
+from ._exceptions import describe
 from ._run import Run, Scope, scope
-from ._steps import describe, log
+from ._source import raised_at
+from ._steps import log
 from ._task import AsyncTask, Task, value_of
 from ._threads import start
 from ._wire import decode, encode
@@ -43,6 +45,7 @@ class Role:
         try:
             task = Task(run)
             work = self._checked(self._call(task))
+            run.note_result(work)
             result = self._snapshot(work)
             if self._check and (lesson := score(task, self._check, work)):
                 task.propose("do", lesson)
@@ -59,6 +62,7 @@ class Role:
         try:
             task = AsyncTask(run)
             work = self._checked(await self._call(task))
+            run.note_result(work)
             result = self._snapshot(work)
             if self._check and (lesson := await ascore(task, self._check, work)):
                 await task.propose("do", lesson)
@@ -90,8 +94,11 @@ class Role:
             return
         log.warning("a task of role `%s` failed", self._name, exc_info=error)
         permanent = _permanent(error)
+        line = raised_at(permanent or error)
         try:
-            run.fail(describe(permanent or error), again=permanent is None)
+            run.fail(
+                f"{describe(permanent or error):.1500}" + (f" (at {line})" if line else ""), again=permanent is None
+            )
         except AnthillError as problem:
             log.warning("cannot report the failure: %s", problem)
 

@@ -7,12 +7,15 @@ from collections.abc import Callable, Generator, Iterator, Mapping
 from concurrent.futures import Future
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from ._errors import AnthillError, LeaseLost, PermanentError
 from ._lease import Lease, Message, Room
 from ._threads import in_thread
 from ._wire import decode, encode, to_json
+
+if TYPE_CHECKING:
+    from ._steps import Step
 
 # The daemon queues 64 messages. The rest is for those within exclusive steps, which the others wait for.
 _IN_FLIGHT_MAX = 48
@@ -297,6 +300,20 @@ class Run:
                 lease.fail(message, **how)
         finally:
             self.end()
+
+    def pause(self, why: str) -> NoReturn:
+        """Pauses the job, because its replay cannot restore something."""
+        self.fail(why, pause=True)
+        raise LeaseLost(why)
+
+    def taking(self, step: "Step") -> contextlib.AbstractContextManager[None]:
+        """Surrounds a step, whether it runs or is replayed."""
+        return contextlib.nullcontext()
+
+    def note_result(self, work: Any) -> None:
+        """Is called when the handler has returned, before its result is checked or sent."""
+        if self.tools:
+            self.tools.check_restored()
 
     def attached(self) -> Lease:
         """Waits until the run has a lease. Raises LeaseLost once it has ended."""

@@ -6,15 +6,19 @@ import json
 import logging
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, Literal
+from typing import Any, NoReturn
 
-from ._errors import LeaseLost, NoEffect, StepFailed
+from . import _exceptions
+from ._errors import AnthillError, LeaseLost, NoEffect, PermanentError, StepFailed
 from ._lease import Message
+from ._options import Effect
 from ._run import OpenStep, Run, Scope, open_steps, path, scope
 from ._wire import to_json
 
-Effect = Literal["read", "idempotent", "write", "ask"]
 Args = dict[str, Any]
+
+# Starts the text that is recorded in place of a value that is too large or not JSON.
+_UNRECORDED = "The call succeeded, but anthill could not record its result: "
 
 log = logging.getLogger("anthill")
 
@@ -27,17 +31,29 @@ class Outcome:
     text: str
     unknown: bool
     note: str | None
+    run: Run
     cause: Exception | None = None
+    #: The record of the exception that the step's function raised, if any.
+    exception: str = ""
 
     @staticmethod
-    def of(answer: Mapping[str, Any], cause: Exception | None = None) -> "Outcome":
+    def of(run: Run, answer: Mapping[str, Any], cause: Exception | None = None) -> "Outcome":
         result = answer["result"]
-        return Outcome(result["ok"], result["text"], result.get("unknown", False), result.get("note"), cause)
+        text, _, exception = (
+            (result["text"], "", "") if result["ok"] else result["text"].partition(_exceptions.SEPARATOR)
+        )
+        return Outcome(result["ok"], text, result.get("unknown", False), result.get("note"), run, cause, exception)
 
     def checked_text(self) -> str:
         if not self.ok:
-            raise StepFailed(self.text, self.unknown) from self.cause
+            raise _exceptions.restore(
+                self.text, self.unknown, self.exception, self.cause, self.run.pause
+            ) from self.cause
         return self.text
+
+    def value_for_code(self) -> Any:
+        """Like `value`, but a value that was not recorded fails the task when it is used."""
+        return _Unrecorded(self.text) if self.ok and self.text.startswith(_UNRECORDED) else self.value()
 
     def value(self) -> Any:
         text = self.checked_text()
@@ -46,6 +62,16 @@ class Outcome:
         except ValueError:
             # A person who resolves a write in doubt may supply any text, or none.
             return text or None
+
+
+class _Unrecorded:
+    def __init__(self, why: str) -> None:
+        self._why = why
+
+    def _fail(self, *_: object) -> NoReturn:
+        raise PermanentError(f"the handler used the value of a step that has none. {self._why}")
+
+    __getattr__ = __getitem__ = __iter__ = __bool__ = __len__ = __eq__ = __repr__ = _fail
 
 
 @dataclass(frozen=True)
@@ -58,37 +84,43 @@ class Step:
     reason: str | None = None
 
     def run(self, function: Callable[[Args], Any]) -> Outcome:
-        answer, cause = self.owner.send(self._intent()), None
-        while step := answer.get("run"):
-            try:
-                with self._opened(step):
-                    text = to_json(function(step.args))
-                # If the daemon rejects the value as too large, the step must not stay open.
-                answer, cause = self.owner.send({"done": {"ok": True, "text": text}}, step), None
-            except Exception as error:
-                answer, cause = self.owner.send({"done": self._failure(error)}, step), error
-            if _repeats_requests(step, answer):
-                self._restart()
-            answer = answer or self.owner.send(self._intent())
-        return Outcome.of(answer, cause)
-
-    async def arun(self, function: Callable[[Args], Awaitable[Any]]) -> Outcome:
-        answer, cause = await self.owner.asend(self._intent()), None
-        while step := answer.get("run"):
-            try:
+        with self.owner.taking(self):
+            answer, cause = self.owner.send(self._intent()), None
+            while step := answer.get("run"):
                 try:
                     with self._opened(step):
-                        text = to_json(await function(step.args))
+                        done, cause = self._success(function(step.args)), None
+                except Exception as error:
+                    done, cause = self._failure(error), error
+                try:
+                    answer = self.owner.send({"done": done}, step)
+                except AnthillError as error:
+                    answer = self.owner.send({"done": self._rejected(done, error)}, step)
+                if _repeats_requests(step, answer):
+                    self._restart()
+                answer = answer or self.owner.send(self._intent())
+        return Outcome.of(self.owner, answer, cause)
+
+    async def arun(self, function: Callable[[Args], Awaitable[Any]]) -> Outcome:
+        with self.owner.taking(self):
+            answer, cause = await self.owner.asend(self._intent()), None
+            while step := answer.get("run"):
+                try:
+                    with self._opened(step):
+                        done, cause = self._success(await function(step.args)), None
                 except asyncio.CancelledError:
                     self.owner.cancel(step)
                     raise
-                answer, cause = await self.owner.asend({"done": {"ok": True, "text": text}}, step), None
-            except Exception as error:
-                answer, cause = await self.owner.asend({"done": self._failure(error)}, step), error
-            if _repeats_requests(step, answer):
-                await self.owner.in_thread(self._restart)
-            answer = answer or await self.owner.asend(self._intent())
-        return Outcome.of(answer, cause)
+                except Exception as error:
+                    done, cause = self._failure(error), error
+                try:
+                    answer = await self.owner.asend({"done": done}, step)
+                except AnthillError as error:
+                    answer = await self.owner.asend({"done": self._rejected(done, error)}, step)
+                if _repeats_requests(step, answer):
+                    await self.owner.in_thread(self._restart)
+                answer = answer or await self.owner.asend(self._intent())
+        return Outcome.of(self.owner, answer, cause)
 
     def _restart(self) -> None:
         self.owner.fail(f"the step `{self.name}` has to run again, which replays the calls within it", again=True)
@@ -109,11 +141,27 @@ class Step:
         finally:
             scope.reset(token)
 
+    def _success(self, value: Any) -> Args:
+        try:
+            return {"ok": True, "text": to_json(value)}
+        except (TypeError, ValueError, RecursionError) as error:
+            return self._rejected({"ok": True}, error)
+
+    def _rejected(self, done: Args, error: Exception) -> Args:
+        """Returns the report for an outcome that cannot be recorded. A write that has returned is done even so."""
+        if done["ok"] and self.effect != "read":
+            log.warning("step `%s` is done, but its value cannot be recorded: %s", self.name, error)
+            return {"ok": True, "text": _UNRECORDED + _exceptions.describe(error)}
+        return self._failure(error)
+
     def _failure(self, error: Exception) -> Args:
-        if isinstance(error, NoEffect):
-            return {"ok": False, "text": str(error)}
+        # An inner step that had no effect says nothing about this one.
+        if isinstance(error, NoEffect) and not isinstance(error, StepFailed):
+            return {"ok": False, "text": str(error) + ("" if type(error) is NoEffect else _exceptions.record(error))}
         log.warning("step `%s` raised an exception, so its outcome is unknown", self.name, exc_info=error)
-        return {"ok": False, "unknown": True, "text": describe(error)}
+        # A write's exception is never replayed: a person or a repeat supplies its outcome.
+        record = _exceptions.record(error) if self.effect == "read" else ""
+        return {"ok": False, "unknown": True, "text": _exceptions.describe(error) + record}
 
 
 def _repeats_requests(step: OpenStep, answer: Message | None) -> bool:
@@ -128,7 +176,3 @@ def key_within(key: str | None) -> str | None:
 
 def present(**fields: Any) -> Args:
     return {name: value for name, value in fields.items() if value is not None}
-
-
-def describe(error: BaseException) -> str:
-    return f"{type(error).__name__}: {error}"[:4000].encode(errors="replace").decode()

@@ -1,18 +1,26 @@
 """The object that a handler receives."""
 
+import functools
 import inspect
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timezone
-from typing import Any, Literal, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, cast, overload
 
 from . import _frameworks
+from ._options import AskOptions, Effect, ToolEffect
 from ._run import Run, path, step_id
-from ._steps import Args, Effect, Outcome, Step, key_within, present
+from ._signature import TypedCall, check_arguments
+from ._steps import Args, Outcome, Step, key_within, present
 from ._threads import in_thread
 
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
 Agent = TypeVar("Agent")
+P = ParamSpec("P")
+T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -52,12 +60,13 @@ class _BaseTask:
         """The ID of the step that the caller is in. A write's is stable, so it can serve as an idempotency key."""
         return step_id()
 
-    def wrap(self, agent: Agent, *, effects: Mapping[str, Effect] | None = None, strict: bool = False) -> Agent:
+    def wrap(self, agent: Agent, *, effects: Mapping[str, ToolEffect] | None = None, strict: bool = False) -> Agent:
         """Makes the model calls and tool calls of every agent that this task runs from now on steps.
 
         Returns a stand-in for `agent`, which belongs to this task also in a thread that the task has not started.
+        `agent` may also be a plain OpenAI or Anthropic client.
 
-        `effects` maps tool names to `read`, `idempotent`, `write` or `ask`. A tool that it does not name is a write.
+        `effects` maps tool names to `read`, `memory`, `idempotent`, `write` or `ask`. Any other tool is a write.
         With `strict`, an agent that this process runs outside any task fails while this task runs.
         """
         return cast(Agent, _frameworks.wrap(self._run, agent, effects or {}, strict))
@@ -82,9 +91,25 @@ class Task(_BaseTask):
         """
         if inspect.iscoroutinefunction(function):
             raise TypeError(f"the function of step `{name}` is async; make the handler async too")
-        return Step(self._run, name, args or {}, effect, key, reason).run(lambda args: function(**args)).value()
+        check_arguments(name, function, args or {})
+        step = Step(self._run, name, args or {}, effect, key, reason)
+        return step.run(lambda args: function(**args)).value_for_code()
 
-    def ask(self, prompt: str | None = None, **fields: Any) -> Reply:
+    def as_step(
+        self, function: Callable[P, T], *, effect: Effect = "write", key: str | None = None, reason: str | None = None
+    ) -> Callable[P, T]:
+        """Returns a function whose calls are steps named after `function`, with the types that it is annotated with."""
+        if inspect.iscoroutinefunction(function):
+            raise TypeError(f"`{function.__name__}` is async; make the handler async too")
+
+        @functools.wraps(function)
+        def call(*args: P.args, **kwargs: P.kwargs) -> T:
+            typed = TypedCall(function, args, kwargs)
+            return cast(T, typed.result(Step(self._run, typed.name, typed.args, effect, key, reason).run(typed.run)))
+
+        return call
+
+    def ask(self, prompt: str | None = None, **fields: "Unpack[AskOptions]") -> Reply:
         """Calls the task's model. `fields` are those of the protocol's `ask`, such as `system`, `before`, `tools`.
 
         Unless `lessons=False`, the model is also told the task's lessons, and why its last result was rejected.
@@ -98,7 +123,7 @@ class Task(_BaseTask):
     ) -> str:
         """Calls a tool that the role lists, and returns its text. Raises StepFailed if it failed or was denied."""
         call = present(name=name, args=dict(args or {}), key=key_within(key), reason=reason)
-        return Outcome.of(self._run.send({"tool": call})).checked_text()
+        return Outcome.of(self._run, self._run.send({"tool": call})).checked_text()
 
     def now(self) -> datetime:
         """Returns the time in UTC as a recorded step, so that a replay gets the same time."""
@@ -131,16 +156,36 @@ class AsyncTask(_BaseTask):
         reason: str | None = None,
     ) -> Any:
         """Like `Task.step`. A plain function runs in a thread, and an awaitable that it returns is awaited."""
+        check_arguments(name, function, args or {})
+        step = Step(self._run, name, args or {}, effect, key, reason)
+        return (await step.arun(_awaiting(function, lambda args: function(**args)))).value_for_code()
 
-        async def call(args: Args) -> Any:
-            if inspect.iscoroutinefunction(function):
-                return await function(**args)
-            value = await in_thread(lambda: function(**args))
-            return await value if inspect.isawaitable(value) else value
+    @overload
+    def as_step(
+        self,
+        function: Callable[P, Awaitable[T]],
+        *,
+        effect: Effect = ...,
+        key: str | None = ...,
+        reason: str | None = ...,
+    ) -> Callable[P, Awaitable[T]]: ...
 
-        return (await Step(self._run, name, args or {}, effect, key, reason).arun(call)).value()
+    @overload
+    def as_step(
+        self, function: Callable[P, T], *, effect: Effect = ..., key: str | None = ..., reason: str | None = ...
+    ) -> Callable[P, Awaitable[T]]: ...
 
-    async def ask(self, prompt: str | None = None, **fields: Any) -> Reply:
+    def as_step(
+        self, function: Callable[P, Any], *, effect: Effect = "write", key: str | None = None, reason: str | None = None
+    ) -> Callable[P, Awaitable[Any]]:
+        async def call(*args: P.args, **kwargs: P.kwargs) -> Any:
+            typed = TypedCall(function, args, kwargs)
+            step = Step(self._run, typed.name, typed.args, effect, key, reason)
+            return typed.result(await step.arun(_awaiting(function, typed.run)))
+
+        return call
+
+    async def ask(self, prompt: str | None = None, **fields: "Unpack[AskOptions]") -> Reply:
         return await in_thread(lambda: self._task.ask(prompt, **fields))
 
     async def tool(
@@ -156,6 +201,16 @@ class AsyncTask(_BaseTask):
 
     async def propose(self, polarity: Literal["do", "avoid"], text: str) -> None:
         await in_thread(lambda: self._task.propose(polarity, text))
+
+
+def _awaiting(function: Callable[..., Any], call: Callable[[Args], Any]) -> Callable[[Args], Awaitable[Any]]:
+    """Makes `call`, which calls `function`, async. It runs in a thread unless `function` is async itself."""
+
+    async def acall(args: Args) -> Any:
+        value = call(args) if inspect.iscoroutinefunction(function) else await in_thread(lambda: call(args))
+        return await value if inspect.isawaitable(value) else value
+
+    return acall
 
 
 def value_of(task: Task | AsyncTask) -> Any:

@@ -2,7 +2,12 @@
 
 import asyncio
 import dataclasses
+import datetime
+import decimal
+import enum
 import json
+import pathlib
+import uuid
 from collections.abc import Iterator
 from io import BufferedReader
 from typing import Any
@@ -105,6 +110,12 @@ def _plain(value: Any) -> Any:
         return value.model_dump(mode="json")
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
         return dataclasses.asdict(value)
+    if isinstance(value, datetime.date | datetime.time):
+        return value.isoformat()
+    if isinstance(value, decimal.Decimal | uuid.UUID | pathlib.PurePath):
+        return str(value)
+    if isinstance(value, enum.Enum):
+        return value.value
     raise TypeError(f"cannot record a value of type {type(value).__name__}; use JSON, a dataclass or a pydantic model")
 
 

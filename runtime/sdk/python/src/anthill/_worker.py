@@ -3,23 +3,32 @@
 import asyncio
 import contextlib
 import functools
+import os
 import signal
 import sys
 import threading
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
-from typing import Any, Literal, TypedDict, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar
 
 from ._check import Check
+from ._client import Client, is_pending
 from ._errors import AnthillError, LeaseLost
 from ._frameworks.hooks import follow_threads
 from ._http import Transport, delay, is_transient
 from ._lease import Lease
+from ._local import daemon_if_needed
+from ._options import JobOptions
+from ._probe import RehearsedRun, is_rehearsed, write_log
 from ._role import Role
 from ._run import Run
 from ._steps import log, present
 from ._threads import spawn, start
 from ._wire import decode
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 # How often a worker without a free slot asks for the tasks that it holds. The daemon reserves them for two seconds.
 _HELD_POLL_SECONDS = 0.5
@@ -67,6 +76,12 @@ class Worker:
             raise ValueError("`slots` must be at least 1, and `lease_seconds` from 1 to 300")
         if not 0 <= wait_seconds <= 30 * 86400 or not 0 <= waiting_max <= 5000:
             raise ValueError("`wait_seconds` must be from 0 to 30 days, and `waiting_max` from 0 to 5000")
+        if is_rehearsed():
+            # Whatever the script says, it must not take the tasks of a real daemon.
+            server, slots, lease_seconds, declare, candidate = os.environ["ANTHILL_SERVER"], 1, 10, True, False
+        self._key = key
+        self._has_default_server = not (server or os.environ.get("ANTHILL_SERVER"))
+        self._connected: Future[None] = Future()
         self._wait_seconds = wait_seconds
         self._waiting_max = waiting_max
         # Polls have their own transport, so that a drain can interrupt them alone.
@@ -147,6 +162,37 @@ class Worker:
             self._transport.close()
             self._polls.close()
 
+    def run_job(
+        self, role: str, goal: str = "", *, idempotency_key: str | None = None, **job: "Unpack[JobOptions]"
+    ) -> str:
+        """Submits a job for one of this worker's roles, works until it has ended, and returns its output as text.
+
+        If no daemon is named and none runs on the data directory, one runs for the time of this call. It waits for
+        approvals, and raises JobError if the job fails or pauses for another reason. After a crash, a call with the
+        same `idempotency_key` continues the same job. A worker runs only once.
+        """
+        if role not in self._roles:
+            raise ValueError(f"the worker has no role `{role}`; add it with `@worker.role({role!r})`")
+        if self._stopping.is_set():
+            raise RuntimeError("this worker has stopped; create another one for the next job")
+        if is_rehearsed():
+            sys.exit(self.run())
+        server = self._transport.server
+        with daemon_if_needed(server, self._has_default_server), Client(server, self._key) as client:
+            running = spawn(self.run)
+            try:
+                wait([running, self._connected], return_when="FIRST_COMPLETED")
+                if running.done():
+                    running.result()
+                job_id = client.submit(role, goal, idempotency_key=idempotency_key, **job)
+                return client._output(job_id, _wait_through_approvals(client, job_id))
+            finally:
+                self.stop()
+                # After an interrupt, a task may still be running. Its job resumes with the next worker.
+                for run in list(self._runs.values()):
+                    run.end()
+                wait([running])
+
     def stop(self) -> None:
         """Starts a drain: the worker takes no more tasks. Any thread may call it."""
         with self._changed:
@@ -181,6 +227,9 @@ class Worker:
                 self._changed.wait_for(lambda: not self._leases)
 
     def _log_connection(self) -> None:
+        self._connected.set_result(None)
+        if is_rehearsed():
+            return write_log(roles=list(self._roles))
         version = f", version {self._version}" if self._version else ""
         text = f"connected to {self._transport.server} for the roles {', '.join(self._roles)}{version}"
         if log.hasHandlers():
@@ -224,7 +273,10 @@ class Worker:
 
     def _start(self, role: Role, lease: Lease, begin: Any, loop: asyncio.AbstractEventLoop) -> None:
         task_id = begin["task"]["id"]
-        run = Run(lease, begin, lambda run, over: start(lambda: self._hold(run, lease.job_id, over)))
+        kind = RehearsedRun if is_rehearsed() else Run
+        run = kind(lease, begin, lambda run, over: start(lambda: self._hold(run, lease.job_id, over)))
+        if isinstance(run, RehearsedRun):
+            run.stop_worker = self.stop
 
         def forget() -> None:
             with self._changed:
@@ -308,3 +360,16 @@ class Worker:
         finally:
             for number, handler in previous.items():
                 signal.signal(number, handler)
+
+
+def _wait_through_approvals(client: Client, job_id: str) -> dict[str, Any]:
+    announced = set()
+    while (job := client.wait(job_id))["status"] == "paused":
+        calls = {call["approval"]["approval_id"] for call in client.approvals(job_id=job_id)}
+        if not calls and not is_pending(job := client.show(job_id), through_pauses=False):
+            break
+        for approval_id in calls - announced:
+            print(f"anthill: a call needs approval; see `anthill approval show {approval_id}`", file=sys.stderr)
+        announced |= calls
+        time.sleep(0.5)
+    return job

@@ -2,7 +2,6 @@
 
 import json
 import os
-import shutil
 import socket
 import subprocess
 import sys
@@ -13,17 +12,15 @@ from pathlib import Path
 import pytest
 
 from ._client import Client
+from ._local import program
 
 
 class Daemon:
     """A daemon in `directory`, at `url`, with the admin key `key`. `config` is TOML without a `[serve]` header."""
 
     def __init__(self, directory: Path, config: str = "") -> None:
-        binary = shutil.which(os.environ.get("ANTHILL_BIN") or "anthill")
-        if not binary:
-            raise FileNotFoundError("cannot find the `anthill` program; put it on PATH, or set ANTHILL_BIN")
         self.directory, self.key = directory, ""
-        self._binary = os.path.abspath(binary)
+        self._binary = program()
         self._process: subprocess.Popen[bytes] | None = None
         self._reservation = socket.socket()
         self._reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from .._errors import PermanentError
+from .._options import ToolEffect
 from .._run import Run
-from .._steps import Effect
 from . import hooks, schemas, transport
 from .tools import Tools, wrapped
 
@@ -26,16 +26,17 @@ _EXTRAS = {
 _MARKERS = {"pydantic_ai.agent": "pydantic-ai", "agents.run_context": "openai-agents", "langgraph.pregel": "langchain"}
 
 
-def wrap(run: Run, agent: object, effects: Mapping[str, Effect], strict: bool) -> Any:
+def wrap(run: Run, agent: object, effects: Mapping[str, ToolEffect], strict: bool) -> Any:
     packages = [base.__module__.partition(".")[0] for base in type(agent).__mro__]
     extra = next((_EXTRAS[package] for package in reversed(packages) if package in _EXTRAS), None)
-    if extra is None:
+    if extra is None and not {"openai", "anthropic"} & set(packages):
         raise PermanentError(
             f"cannot wrap a {type(agent).__name__}; pass an agent of pydantic-ai, openai-agents or LangChain, a "
-            "LangGraph graph, or use `task.ask` and `task.step`"
+            "LangGraph graph or an OpenAI or Anthropic client, or use `task.ask` and `task.step`"
         )
     # An agent's tool may run an agent of another framework.
-    adapters = {each: _adapter(each) for each in {extra, *(_MARKERS[name] for name in _MARKERS if name in sys.modules)}}
+    loaded = {_MARKERS[name] for name in _MARKERS if name in sys.modules}
+    adapters = {each: _adapter(each) for each in {extra, *loaded} if each}
     with hooks.lock:
         transport.intercept()
         schemas.guard_builds()
@@ -45,7 +46,8 @@ def wrap(run: Run, agent: object, effects: Mapping[str, Effect], strict: bool) -
             run.on_end(lambda: wrapped.discard(run))
         run.tools.declare(effects)
         run.tools.is_strict |= strict
-    return adapters[extra].wrap(agent, run)
+    # The transport sees the requests of a plain client.
+    return adapters[extra].wrap(agent, run) if extra else agent
 
 
 def _adapter(extra: str) -> Any:

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import sys
 from collections.abc import Mapping, MutableMapping
 from typing import Any, get_type_hints
 
@@ -73,10 +74,17 @@ class ContextChanges:
         from pydantic import TypeAdapter
 
         try:
-            adapter = TypeAdapter(get_type_hints(type(self.context))[name])
+            adapter = TypeAdapter(_annotation(type(self.context), name))
         except Exception:
             return stored
         return adapter.validate_json(json.dumps(stored))
+
+
+def _annotation(kind: type, name: str) -> Any:
+    """Resolves one field's annotation. Another field's may name a type that is imported only for type checkers."""
+    owner = next(base for base in kind.__mro__ if name in getattr(base, "__annotations__", ()))
+    field = type("Field", (), {"__annotations__": {name: owner.__annotations__[name]}})
+    return get_type_hints(field, vars(sys.modules[owner.__module__]), dict(vars(owner)))[name]
 
 
 def _fingerprint(value: object) -> object:

@@ -27,7 +27,7 @@ from .._steps import Args, Step, present
 from . import sessions
 from .hooks import entry, hook, own, owner_of
 from .tools import TOOL_CLASSES, Tools, for_model
-from .transport import NO_KEY, note_replaced, url_for
+from .transport import NO_KEY, is_test_model, note_replaced, url_for
 
 TOOL_CLASSES.extend([FunctionTool, agents.ShellTool, agents.ApplyPatchTool])
 
@@ -60,7 +60,7 @@ def _get_model(tools: Tools, original: Any, agent: Any, config: Any) -> Any:
     selection: Any = config.model or agent.model
     is_foreign = isinstance(selection, str) and selection.startswith(("litellm/", "any-llm/"))
     model = None if is_foreign else original(agent, config)
-    if _is_native(model):
+    if _is_native(model) or is_test_model(model, "agents.testing"):
         return model
     note_replaced(selection if is_foreign else type(model).__name__)
     name = selection.partition("/")[2] if is_foreign else str(getattr(model, "model", type(model).__name__))
@@ -189,8 +189,8 @@ class _Invoker:
         if not isinstance(requested, dict):
             return f"Invalid JSON input for tool {self._tool.name}: expected an object"
         try:
-            if self._tool._is_agent_tool and not self._tools.is_declared(self._tool.name):
-                return await self._run_agent(context, requested)
+            if self._tools.is_in_memory(self._tool.name, default=self._tool._is_agent_tool):
+                return await self._run_in_memory(context, requested)
             return await self._run_function(context, requested)
         except StepFailed as error:
             text = await maybe_invoke_function_tool_failure_error_function(
@@ -200,13 +200,9 @@ class _Invoker:
                 raise
             return text
 
-    async def _run_agent(self, context: ToolContext[Any], requested: Args) -> Any:
-        """Passes the policy in a step of its own. The agent then makes its steps, and is replayed like any other."""
-
-        async def allow(args: Args) -> Args:
-            return args
-
-        outcome = await self._tools.step(self._tool.name, context.tool_call_id, requested, "read").arun(allow)
+    async def _run_in_memory(self, context: ToolContext[Any], requested: Args) -> Any:
+        """Passes the policy in a step of its own. A subagent then makes its steps, and is replayed like any other."""
+        outcome = await self._tools.aadmit(self._tools.step(self._tool.name, context.tool_call_id, requested, "read"))
         if not outcome.ok:
             return for_model(outcome)
         return await self._tool.on_invoke_tool(context, json.dumps(outcome.value()))

@@ -39,7 +39,7 @@ from .._run import Run
 from .._steps import Args, Outcome, Step
 from .hooks import entering, hook, note_outside, own, owner_of
 from .tools import TOOL_CLASSES, Tools, for_model
-from .transport import NO_KEY, note_replaced, url_for
+from .transport import NO_KEY, is_test_model, note_replaced, url_for
 
 if TYPE_CHECKING or tuple(map(int, __version__.split(".")[:2])) >= (2, 79):
     from pydantic_ai._enqueue import UnitSideEffects, recording_unit_side_effects, unit_bodies_run_here
@@ -142,6 +142,8 @@ def _is_native(model: Model) -> bool:
         return _is_native(model.wrapped)
     if members := getattr(model, "models", None):
         return all(map(_is_native, members))
+    if is_test_model(model, "pydantic_ai.models.test", "pydantic_ai.models.function"):
+        return True
     classes = {base.__name__ for base in type(model).__mro__}
     return bool(classes & _NATIVE_MODELS) and type(getattr(model, "client", None)).__name__ in _NATIVE_CLIENTS
 
@@ -245,9 +247,20 @@ class _Toolset(WrapperToolset[Any]):
     async def call_tool(self, name: str, tool_args: Args, ctx: RunContext[Any], tool: ToolsetTool[Any]) -> Any:
         requested = _requested_args(ctx, tool_args)
 
+        tools = self.durability.tools
+        step = tools.step(name, ctx.tool_call_id, requested)
+
+        def validated(args: Args) -> Any:
+            return tool_args if args == requested else tool.args_validator.validate_python(args)
+
+        if tools.is_in_memory(name):
+            if not (outcome := await tools.aadmit(step)).ok:
+                return for_model(outcome)
+            return await self.wrapped.call_tool(name, validated(outcome.value()), ctx, tool)
+
         async def call(args: Args) -> Any:
             try:
-                valid = tool_args if args == requested else tool.args_validator.validate_python(args)
+                valid = validated(args)
             except ValidationError as error:
                 raise NoEffect(f"the edited arguments are invalid: {error}") from error
             with self.durability.tool_scope(ctx) as step_ctx, durable_unit_scope():
@@ -260,9 +273,8 @@ class _Toolset(WrapperToolset[Any]):
                     raise
             return {"value": value, _EFFECTS: _SIDE_EFFECTS.dump_python(effects, mode="json")} if effects else value
 
-        tools = self.durability.tools
         with unit_bodies_run_here() as run_here:
-            outcome, effects = _split(await tools.acall(tools.step(name, ctx.tool_call_id, requested), ctx.deps, call))
+            outcome, effects = _split(await tools.acall(step, ctx.deps, call))
         if effects:
             await apply_unit_side_effects(ctx, effects, run_here=run_here)
         if not outcome.ok and _RETRY in outcome.text:

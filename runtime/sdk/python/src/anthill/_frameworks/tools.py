@@ -9,9 +9,10 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from typing import Any, NoReturn, get_args
 
-from .._errors import LeaseLost, NoEffect, PermanentError
+from .._errors import NoEffect, PermanentError
+from .._options import Effect, ToolEffect
 from .._run import Run, scope
-from .._steps import Args, Effect, Outcome, Step
+from .._steps import Args, Outcome, Step
 from .context import ContextChanges
 
 # The classes of the frameworks' tools. Their instances have a `name`.
@@ -20,6 +21,11 @@ TOOL_CLASSES: list[type] = []
 wrapped: set[Run] = set()
 
 _CONTEXT = "anthill/context"
+_ADMITTED = "anthill/admitted"
+_LOST_REMEDY = (
+    "if that tool changes nothing else, declare it as `memory` and resume the job; "
+    "otherwise keep JSON values or annotated fields there"
+)
 
 
 class Tools:
@@ -30,21 +36,40 @@ class Tools:
         self.is_strict = False
         #: What the adapters remember for the rest of the run.
         self.state: dict[object, Any] = {}
-        self._effects: dict[str, Effect] = {}
+        self._effects: dict[str, ToolEffect] = {}
         self._offered: set[str] = set()
         # The parts of a run context that a replay could not restore.
         self._lost: list[str] = []
 
-    def declare(self, effects: Mapping[str, Effect]) -> None:
+    def declare(self, effects: Mapping[str, ToolEffect]) -> None:
         """Adds the effects of tools. Of two for one name, the more careful one applies."""
         for name, effect in effects.items():
-            if effect not in get_args(Effect):
-                choices = ", ".join(f"`{each}`" for each in get_args(Effect))
+            if effect not in get_args(ToolEffect):
+                choices = ", ".join(f"`{each}`" for each in get_args(ToolEffect))
                 raise PermanentError(f"invalid effect {effect!r} for tool `{name}`; use one of {choices}")
-            self._effects[name] = max(effect, self._effects.get(name, effect), key=get_args(Effect).index)
+            self._effects[name] = max(effect, self._effects.get(name, effect), key=get_args(ToolEffect).index)
 
-    def is_declared(self, name: str) -> bool:
-        return name in self._effects
+    def is_in_memory(self, name: str, default: bool = False) -> bool:
+        """Whether a tool changes only the process's memory, so that a replay runs it again."""
+        return self._effects[name] == "memory" if name in self._effects else default
+
+    def admit(self, step: Step) -> Outcome:
+        """Passes the policy for a tool that then runs outside any step. The value is the arguments to run it with."""
+        return _admitted(step, replace(step, effect="read").run(lambda args: {_ADMITTED: args}))
+
+    async def aadmit(self, step: Step) -> Outcome:
+        async def allow(args: Args) -> Args:
+            return {_ADMITTED: args}
+
+        return _admitted(step, await replace(step, effect="read").arun(allow))
+
+    def check_restored(self) -> None:
+        """Pauses the job if its result may depend on something that the replay has lost."""
+        if self._lost:
+            self.run.pause(f"{self._describe_lost()}; {_LOST_REMEDY}")
+
+    def _describe_lost(self) -> str:
+        return f"after a restart, {', '.join(self._lost)} could not be restored"
 
     def note_offered(self, tools: Any) -> None:
         """Notes the names in the `tools` of a request to a model."""
@@ -57,7 +82,8 @@ class Tools:
             self._check_names(name)
         self._check_owner(name)
         step_name = re.sub(r"[^A-Za-z0-9_-]", "_", name)[:64]
-        return Step(self.run, step_name, args, self._effects.get(name, default), call_id)
+        effect = self._effects.get(name, default)
+        return Step(self.run, step_name, args, "read" if effect == "memory" else effect, call_id)
 
     def call(self, step: Step, context: object, function: Callable[[Args], Any]) -> Outcome:
         """Runs a tool's step, and records what it changes in the run context."""
@@ -80,12 +106,11 @@ class Tools:
 
     def pause(self, why: str) -> NoReturn:
         """Pauses the job, because its replay cannot restore something."""
-        self.run.fail(f"{why}, and submit the job again", pause=True)
-        raise LeaseLost(why)
+        self.run.pause(f"{why}, and submit the job again")
 
     def _begin(self, step: Step, changes: ContextChanges) -> None:
         if self._lost and step.effect != "read":
-            raise _ContextLost(f"after a restart, {', '.join(self._lost)} could not be restored")
+            raise _ContextLost(self._describe_lost())
         changes.begin()
 
     def _restored(self, step: Step, changes: ContextChanges, outcome: Outcome) -> Outcome:
@@ -125,6 +150,16 @@ class Tools:
 
 class _ContextLost(NoEffect):
     """A write would run with another context than the one that led to it."""
+
+
+def _admitted(step: Step, outcome: Outcome) -> Outcome:
+    """The record may also be bare arguments, or the tool's result if it had another effect when it ran."""
+    if not outcome.ok:
+        return outcome
+    value = outcome.value()
+    if isinstance(value, dict) and (_ADMITTED in value or value.keys() == step.args.keys()):
+        return replace(outcome, text=json.dumps(value.get(_ADMITTED, value)))
+    return replace(outcome, text=json.dumps(dict(step.args)))
 
 
 def _with_changes(value: Any, changes: ContextChanges) -> Any:

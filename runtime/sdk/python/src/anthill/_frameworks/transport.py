@@ -31,6 +31,11 @@ def url_for(provider: str) -> str:
     return f"http://{re.sub('[^a-z0-9]+', '-', provider.lower())[:60] or 'any'}.anthill.invalid/v1"
 
 
+def is_test_model(model: object, *modules: str) -> bool:
+    """Whether a model's class comes from one of a framework's modules for testing. It needs no provider."""
+    return any(base.__module__.startswith(modules) for base in type(model).__mro__)
+
+
 @functools.cache
 def note_replaced(model_class: str) -> None:
     log.warning("a plain chat model replaces `%s`, whose calls cannot be recorded; its code does not run", model_class)

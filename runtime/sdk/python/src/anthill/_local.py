@@ -1,0 +1,54 @@
+"""A daemon that this process starts on its own machine."""
+
+import contextlib
+import json
+import os
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from ._client import Client
+from ._errors import AnthillError
+from ._http import UNREACHABLE
+
+#: The configuration of a daemon that takes no fixed port.
+PRIVATE_CONFIG = 'serve.listen = "off"\ntelemetry.metrics_addr = "127.0.0.1:0"\n'
+
+
+def program() -> str:
+    if not (binary := shutil.which(os.environ.get("ANTHILL_BIN") or "anthill")):
+        raise FileNotFoundError("cannot find the `anthill` program; put it on PATH, or set ANTHILL_BIN")
+    return os.path.abspath(binary)
+
+
+@contextlib.contextmanager
+def daemon(data: Path, config: str | None, environment: Mapping[str, str]) -> Iterator[None]:
+    """Runs a daemon on a data directory. `config` is TOML, or None to use ANTHILL_CONFIG."""
+    with tempfile.TemporaryDirectory(prefix="anthill-") as directory:
+        command = [program(), "serve", "--json", "--data-dir", str(data)]
+        if config is not None:
+            (file := Path(directory, "anthill.toml")).write_text(config, "utf-8")
+            command += ["--config", str(file)]
+        # In a session of its own, it outlives a Ctrl-C until the worker has drained.
+        with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, start_new_session=True) as process:
+            try:
+                assert process.stdout
+                if "ready" not in json.loads((line := process.stdout.readline()) or "{}"):
+                    raise RuntimeError(f"the daemon did not start: {line.decode()}")
+                yield
+            finally:
+                process.terminate()
+
+
+def daemon_if_needed(server: str, is_default: bool) -> contextlib.AbstractContextManager[None]:
+    """Starts a daemon if `server` is the default socket and nothing listens on it."""
+    try:
+        if is_default:
+            with Client(server, retries=0) as client:
+                client.jobs(limit=1)
+    except AnthillError as error:
+        if error.code == UNREACHABLE:
+            return daemon(Path(server).parent, None if os.environ.get("ANTHILL_CONFIG") else PRIVATE_CONFIG, os.environ)
+    return contextlib.nullcontext()

@@ -1,0 +1,135 @@
+"""The worker's side of a rehearsal: it logs what a run does, and kills its own process."""
+
+import contextlib
+import dataclasses
+import enum
+import gc
+import hashlib
+import json
+import os
+import signal
+import sys
+import traceback
+import types
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any
+
+from ._run import Run, open_steps
+from ._source import is_application, location
+from ._wire import to_json
+
+if TYPE_CHECKING:
+    from ._steps import Step
+
+#: The file that a rehearsed worker logs to, one JSON object per line.
+LOG_VARIABLE = "ANTHILL_REHEARSAL_LOG"
+#: The number of steps after which it dies. Without it, it dies when its handler has returned.
+KILL_VARIABLE = "ANTHILL_REHEARSAL_KILL"
+
+_DEPTH_MAX = 8
+
+
+def is_rehearsed() -> bool:
+    return LOG_VARIABLE in os.environ
+
+
+def write_log(**entry: Any) -> None:
+    with open(os.environ[LOG_VARIABLE], "a", encoding="utf-8") as file:
+        file.write(to_json(entry) + "\n")
+
+
+class RehearsedRun(Run):
+    stop_worker: Callable[[], None]
+    _steps = 0
+
+    @contextlib.contextmanager
+    def taking(self, step: "Step") -> Iterator[None]:
+        if open_steps():
+            yield
+            return
+        write_log(request=f"the step `{step.name}`", line=_caller())
+        before = _memory()
+        yield
+        changed = [name for name, digest in _memory().items() if before.get(name, digest) != digest]
+        write_log(step=step.name, args=step.args, effect=step.effect, changed=changed, line=_definition(step.name))
+        self._steps += 1
+        if str(self._steps) == os.environ.get(KILL_VARIABLE):
+            self._die()
+
+    def note_result(self, work: Any) -> None:
+        write_log(result=work, memory=_memory())
+        self._die()
+
+    def fail(self, message: str, **how: bool) -> None:
+        write_log(error=message)
+        self.stop_worker()
+        super().fail(message, **how)
+
+    @contextlib.contextmanager
+    def _model_call(self) -> Iterator[None]:
+        write_log(request="a model call", line=_caller())
+        with super()._model_call():
+            yield
+
+    def _die(self) -> None:
+        # The daemon is told first, so that the next process need not wait for the lease to expire.
+        self.stop_worker()
+        self.attached().send({"fail": {"message": "a rehearsal killed its worker", "again": True}})
+        os.kill(os.getpid(), getattr(signal, "SIGKILL", signal.SIGTERM))
+
+
+def _caller() -> str | None:
+    return location(traceback.walk_stack(sys._getframe()))
+
+
+def _functions() -> Iterator[types.FunctionType]:
+    for each in gc.get_objects():
+        if type(each) is types.FunctionType and _is_source(each.__code__.co_filename):
+            yield each
+
+
+def _is_source(file: str | None) -> bool:
+    return bool(file and is_application(file) and not file.startswith("<"))
+
+
+def _definition(name: str) -> str | None:
+    code = next((each.__code__ for each in _functions() if each.__name__ == name), None)
+    return code and f"{os.path.relpath(code.co_filename)}:{code.co_firstlineno}"
+
+
+def _memory() -> dict[str, str]:
+    """Returns a digest of each of the application's globals, captured variables and attributes, by name."""
+    modules = {name: each for name, each in list(sys.modules.items()) if _is_source(vars(each).get("__file__"))}
+    values: dict[str, list[Any]] = {}
+    for module_name, module in modules.items():
+        for name, value in list(vars(module).items()):
+            values[f"{module_name}.{name}".removeprefix("__main__.")] = [value]
+    for function in _functions():
+        for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+            with contextlib.suppress(ValueError):
+                values.setdefault(f"{function.__qualname__.rpartition('.<locals>')[0]}.{name}", []).append(
+                    cell.cell_contents
+                )
+    for each in gc.get_objects():
+        if isinstance(module := vars(type(each)).get("__module__"), str) and module in modules:
+            for name, value in list(getattr(each, "__dict__", {}).items()):
+                values.setdefault(f"{type(each).__name__}.{name}", []).append(value)
+    shapes = {name: sorted({_shape(each, modules, _DEPTH_MAX) for each in found}) for name, found in values.items()}
+    return {name: hashlib.sha256(json.dumps(shape).encode()).hexdigest() for name, shape in shapes.items()}
+
+
+def _shape(value: Any, modules: dict[str, Any], depth: int) -> str:
+    """Returns a value's data in a form that is equal in every process. A library's object counts as its class."""
+    kind = type(value)
+    if issubclass(kind, str | bytes | int | float | enum.Enum | None):
+        return repr(value)
+    if depth and issubclass(kind, dict | set | frozenset):
+        parts = value.items() if issubclass(kind, dict) else value
+        return str(sorted(_shape(part, modules, depth - 1) for part in list(parts)))
+    if depth and issubclass(kind, list | tuple):
+        return f"[{','.join(_shape(part, modules, depth - 1) for part in list(value))}]"
+    if depth and kind.__module__ in modules:
+        fields = [each.name for each in dataclasses.fields(value)] if dataclasses.is_dataclass(value) else None
+        state = {name: getattr(value, name, None) for name in fields} if fields else getattr(value, "__dict__", {})
+        return _shape(dict(state), modules, depth - 1)
+    return kind.__name__
