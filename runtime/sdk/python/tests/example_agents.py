@@ -6,13 +6,33 @@ Their own models point to the mock under a path that is not a provider's, so a c
 import agents
 import pydantic_ai
 from langchain.agents import create_agent
+from langchain_core.language_models import SimpleChatModel
 from langchain_openai import ChatOpenAI
 from langgraph.graph import MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode, tools_condition
 from mock_world import call_shop
 from openai import AsyncOpenAI
+from pydantic_ai.models import Model
 from pydantic_ai.models.openai import OpenAIChatModel
 from pydantic_ai.providers.openai import OpenAIProvider
+
+
+class ForeignChatModel(SimpleChatModel):
+    """A LangChain model whose provider has a protocol of its own."""
+
+    _llm_type: str = "foreign"
+
+    def _call(self, *_, **__):
+        return "unrecorded"
+
+
+class ForeignModel(Model):
+    """The same for pydantic-ai."""
+
+    model_name = system = "foreign"
+
+    async def request(self, *_):
+        raise AssertionError("the call was not recorded")
 
 
 def shop_tools(shop):

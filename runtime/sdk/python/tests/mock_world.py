@@ -127,6 +127,9 @@ class _Handler(BaseHTTPRequestHandler):
         if body["messages"][-1].get("content") == "too long":
             error = {"code": "context_length_exceeded", "message": "The maximum context length is 8 tokens."}
             return self._respond("application/json", json.dumps({"error": error}), 400)
+        if body["model"] == "down":
+            self.server.arrive(None, "down", body)
+            return self._respond("application/json", json.dumps({"error": {"message": "overloaded"}}), 503)
         message, reason = self.server.complete(body)
         part = "delta" if body.get("stream") else "message"
         choice = {"index": 0, part: {"role": "assistant", **message}, "finish_reason": reason}

@@ -12,10 +12,18 @@ import httpx2
 import openai
 import pydantic_ai
 import pytest
-from example_agents import FRAMEWORKS, LangChain, OpenAIAgents, PydanticAI, handler_of, shop_tools
+from example_agents import (
+    FRAMEWORKS,
+    ForeignChatModel,
+    ForeignModel,
+    LangChain,
+    OpenAIAgents,
+    PydanticAI,
+    handler_of,
+    shop_tools,
+)
 from langchain.agents import create_agent
 from langchain.agents.middleware import before_model
-from langchain_core.language_models import FakeListChatModel
 from langchain_core.tools import tool
 from langchain_openai import ChatOpenAI
 from langgraph.checkpoint.memory import InMemorySaver
@@ -23,7 +31,6 @@ from langgraph.graph import MessagesState, StateGraph
 from langgraph.types import Command, interrupt
 from mock_world import approve, call_shop, until
 from pydantic_ai.direct import model_request
-from pydantic_ai.models.function import FunctionModel
 from pydantic_ai.models.wrapper import WrapperModel
 
 from anthill import LeaseLost
@@ -175,13 +182,13 @@ def test_agents_keep_their_models_without_a_key_and_whatever_their_provider(clie
             (PydanticAI, pydantic_ai.Agent("google:medium", defer_model_check=True)),
             (OpenAIAgents, agents.Agent(name="writer", model="large")),
             (OpenAIAgents, agents.Agent(name="writer", model="litellm/mock/other")),
-            (LangChain, create_agent(FakeListChatModel(responses=["unrecorded"]))),
+            (LangChain, create_agent(ForeignChatModel())),
         ]:
             assert await framework.run(task.wrap(agent), prompt) == "echo order"
 
     client.result(run(handler, model=None, work={"attempts_max": 1}))
     asked = [body["model"] for body in world.bodies("model0")]
-    assert asked == ["small", "medium", "large", "other", "FakeListChatModel"]
+    assert asked == ["small", "medium", "large", "other", "ForeignChatModel"]
 
 
 def test_a_stream_arrives_as_it_is_produced_and_a_refusal_can_be_caught(client, run, world):
@@ -457,7 +464,7 @@ def test_a_direct_request_to_a_foreign_model_keeps_its_wrapper_and_names_its_pro
 
     async def handler(task, prompt) -> str:
         task.wrap(PydanticAI.agent(world.url, []))
-        for model in "groq:llama", Wrapping(FunctionModel(lambda *_: pytest.fail("it was not recorded"))):
+        for model in "groq:llama", Wrapping(ForeignModel()):
             await model_request(model, [pydantic_ai.ModelRequest.user_text_prompt(prompt)])
         return "done"
 

@@ -11,17 +11,25 @@ import agents
 import openai
 import pydantic_ai
 import pytest
-from example_agents import FRAMEWORKS, LangChain, OpenAIAgents, PydanticAI, graph_handler, handler_of, shop_tools
+from example_agents import (
+    FRAMEWORKS,
+    ForeignChatModel,
+    ForeignModel,
+    LangChain,
+    OpenAIAgents,
+    PydanticAI,
+    graph_handler,
+    handler_of,
+    shop_tools,
+)
 from langchain.agents.middleware import before_model
 from langchain.tools import ToolRuntime
-from langchain_core.language_models import FakeListChatModel
 from langchain_core.messages import ToolMessage
 from langchain_core.tracers.langchain import wait_for_all_tracers
 from langgraph.graph import MessagesState, StateGraph
 from langgraph.types import Command
 from mock_world import approve, in_doubt, until
 from packaging.version import Version
-from pydantic_ai.models.test import TestModel as ForeignModel
 
 from anthill import JobError, NoEffect
 
@@ -98,7 +106,7 @@ def test_a_budget_stops_each_framework(client, run, world):
 def test_what_cannot_be_recorded_is_refused(client, run, world):
     url, tools = world.url, shop_tools(world.url)
     shell = agents.LocalShellTool(lambda request: "")
-    foreign = FakeListChatModel(responses=["unrecorded"])
+    foreign = ForeignChatModel()
     graph = StateGraph(MessagesState).add_node("model", lambda state: foreign.invoke("Hi")).set_entry_point("model")
     cases = [
         (PydanticAI, PydanticAI.agent(url, tools), {"refund": "maybe"}, "invalid effect"),
@@ -106,7 +114,7 @@ def test_what_cannot_be_recorded_is_refused(client, run, world):
         (OpenAIAgents, OpenAIAgents.agent(url, [agents.WebSearchTool()]), {}, "`web_search` may change the price"),
         (OpenAIAgents, OpenAIAgents.agent(url, [shell]), {}, "LocalShellTool"),
         (LangChain, LangChain.agent(url, [{"type": "web_search"}]), {}, "`web_search` may change the price"),
-        (LangChain, graph.compile(), {}, "cannot record the calls of a FakeListChatModel"),
+        (LangChain, graph.compile(), {}, "cannot record the calls of a ForeignChatModel"),
     ]
     for framework, agent, effects, message in cases:
         with pytest.raises(JobError, match=message):

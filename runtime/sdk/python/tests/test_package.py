@@ -3,6 +3,7 @@ import re
 import shutil
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -10,9 +11,13 @@ from mock_world import until
 from packaging.requirements import Requirement
 from packaging.version import Version
 
+from anthill import rehearse
+
 ROOT = Path(__file__).parent.parent
 README = (ROOT / "README.md").read_text()
 EXAMPLES = re.findall(r"```python\n(.*?)```", README, re.DOTALL)
+GUIDE = (ROOT / "../../../docs/guides/workers.md").read_text()
+FIRST, ONE_PROCESS, *HANDLERS, REHEARSAL = re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)
 
 SUPPORT = """
 from pydantic_ai import Agent
@@ -50,17 +55,22 @@ def test_the_first_examples_of_the_readme(client, fork, capsys):
     assert capsys.readouterr().out.endswith("page 1 | refunded 10 | page 2\n")
 
 
-def run_guide(new_worker, shop):
-    server, key = new_worker.args
-    os.environ.update(ANTHILL_SERVER=server, ANTHILL_KEY=key)
-    guide = (ROOT / "../../../docs/guides/workers.md").read_text()
-    exec(re.search(r"```python\n(.*?)```", guide, re.DOTALL)[1], {})
-
-
-def test_the_first_example_of_the_workers_guide(client, fork, submit, world):
+@pytest.mark.parametrize("handler", [None, *HANDLERS], ids=["pydantic-ai", "openai-agents", "langchain", "client"])
+def test_the_examples_of_the_workers_guide(handler, anthill_daemon, capsys, world):
     world.script = lambda order: [[("order_status", {"order": 1002})]]
-    fork(run_guide)
-    assert client.result(submit("support")) == "shipped"
+    start = FIRST[: FIRST.index("@worker.role")] + handler if handler else FIRST.removesuffix("worker.run()\n")
+    exec(start + ONE_PROCESS.replace("budget=", 'model="mock/model", budget='), {})
+    assert "shipped" in capsys.readouterr().out
+
+
+def test_the_rehearsal_of_the_workers_guide(anthill_config, monkeypatch, tmp_path, world):
+    world.script = lambda order: [[("order_status", {"order": 1002})]]
+    (tmp_path / "worker.py").write_text(FIRST)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PYTHONPATH", str(ROOT / "src"))
+    monkeypatch.setattr("anthill.rehearse", partial(rehearse, config=anthill_config, model="mock/model", at=[]))
+    exec(REHEARSAL + "test_support_survives_a_crash()", {})
+    assert len(world.log) == 2
 
 
 def test_the_projects_readme_shows_the_same_first_example():

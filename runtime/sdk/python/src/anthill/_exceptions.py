@@ -40,14 +40,14 @@ def record(error: Exception) -> str:
 def restore(
     text: str, unknown: bool, recorded: str, original: Exception | None, pause: Callable[[str], NoReturn]
 ) -> StepFailed:
-    """Returns a StepFailed that also has the recorded class, if that can be found and extended.
+    """Returns a StepFailed that also has the recorded class, if that can be found.
 
     `original` is the exception itself, unless this is a replay. `pause` is called when a lost attribute is read.
     """
     with contextlib.suppress(Exception):
         parts = json.loads(recorded)
-        kind = _with_step_failed(_find_class(*parts["class"]))
-        error: StepFailed = kind.__new__(kind)
+        kind = _find_class(*parts["class"])
+        error = _instance(kind)
         message = text.partition(f"{kind.__name__}: ")[2] if unknown else text
         error.args = tuple(parts.get("args", [message]))
         for name, value in parts.get("attributes", {}).items():
@@ -73,8 +73,17 @@ def _find_class(module: str, name: str) -> type[Exception]:
     return next(each for each in reversed(classes) if (each.__module__, each.__qualname__) == (module, name))
 
 
+def _instance(kind: type) -> StepFailed:
+    """Returns an empty StepFailed of a class, or of its nearest base that can be extended."""
+    try:
+        extended = _with_step_failed(kind)
+        return extended.__new__(extended)
+    except TypeError:
+        return _instance(next(base for base in kind.__bases__ if issubclass(base, Exception)))
+
+
 @functools.lru_cache(256)
-def _with_step_failed(kind: type[Exception]) -> type[StepFailed]:
+def _with_step_failed(kind: type) -> type[StepFailed]:
     members = {"_is_restored": True, "__str__": lambda error: error._message, "__module__": __name__}
     bases = (kind,) if issubclass(kind, StepFailed) else (StepFailed,) if kind is Exception else (kind, StepFailed)
     return type(kind.__name__, bases, members)

@@ -62,13 +62,13 @@ class RecallOptions(TypedDict, total=False):
     kind: str
     tags: Sequence[str]
     tokens_max: int
-    options: Any
+    options: Sequence[str]
     episode: str
 
 
 class OutcomeOptions(TypedDict, total=False):
-    cost: Any
-    tried: Any
+    cost: float
+    tried: str
     why: str
     evidence: str
     used: Sequence[str]

@@ -99,7 +99,8 @@ def _definition(name: str) -> str | None:
 
 def _memory() -> dict[str, str]:
     """Returns a digest of each of the application's globals, captured variables and attributes, by name."""
-    modules = {name: each for name, each in list(sys.modules.items()) if _is_source(vars(each).get("__file__"))}
+    loaded = list(sys.modules.items())
+    modules = {name: each for name, each in loaded if _is_source(getattr(each, "__dict__", {}).get("__file__"))}
     values: dict[str, list[Any]] = {}
     for module_name, module in modules.items():
         for name, value in list(vars(module).items()):

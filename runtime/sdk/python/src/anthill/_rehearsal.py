@@ -73,6 +73,8 @@ def rehearse(
     ):
         runs = _Runs(command, {**environment, "ANTHILL_SERVER": server}, Path(directory), client, timeout)
         job["labels"] = {**(job.get("labels") or {}), _LABEL: "true"}
+        # Each kill takes an attempt.
+        job["work"] = {**(job.get("work") or {}), "attempts_max": 10_000}
         first = runs.first(lambda roles: client.submit(role or _only(roles), goal, **job), approve)
         steps = [entry["step"] for entry in first if "step" in entry]
         kills = _kill_points(steps, at)
@@ -197,6 +199,6 @@ def _compare(first: list[Entry], replay: list[Entry], ignore: Collection[str]) -
 
 
 def _diff(old: Any, new: Any) -> list[str]:
-    texts = [each if isinstance(each, str) else json.dumps(each, indent=1) for each in (old, new)]
-    lines = difflib.unified_diff(*(text.splitlines() for text in texts), "first run", "replay", n=1, lineterm="")
+    old, new = [each if isinstance(each, str) else json.dumps(each, indent=1) for each in (old, new)]
+    lines = difflib.unified_diff(old.splitlines(), new.splitlines(), "first run", "replay", n=1, lineterm="")
     return [f"    {line:.200}" for line in itertools.islice(lines, _DIFF_LINES_MAX)]

@@ -176,7 +176,8 @@ class Worker:
         if self._stopping.is_set():
             raise RuntimeError("this worker has stopped; create another one for the next job")
         if is_rehearsed():
-            sys.exit(self.run())
+            self.run()
+            sys.exit()
         server = self._transport.server
         with daemon_if_needed(server, self._has_default_server), Client(server, self._key) as client:
             running = spawn(self.run)
@@ -363,7 +364,7 @@ class Worker:
 
 
 def _wait_through_approvals(client: Client, job_id: str) -> dict[str, Any]:
-    announced = set()
+    announced: set[str] = set()
     while (job := client.wait(job_id))["status"] == "paused":
         calls = {call["approval"]["approval_id"] for call in client.approvals(job_id=job_id)}
         if not calls and not is_pending(job := client.show(job_id), through_pauses=False):

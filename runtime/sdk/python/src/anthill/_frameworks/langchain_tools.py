@@ -102,7 +102,11 @@ class _Call:
             result = result.content
         elif not isinstance(result, str | None):
             # A Command, a message with an artifact, or the value of a direct call.
-            data = base64.b64decode(packed := pack(result))
+            try:
+                data = base64.b64decode(packed := pack(result))
+            except TypeError:
+                # The function has returned, so this must not look like its failure. The step reports the value.
+                return result
             ids = {str(place): each for place, each in enumerate(self._message_ids()) if each and each.encode() in data}
             result = {PACKED: packed, **({"ids": ids} if ids else {})}
         return {_WRITES: pack(self._writes), "value": result} if self._writes else result
@@ -119,8 +123,7 @@ class _Call:
             ids = dict(enumerate(self._message_ids()))
             return unpack(record[PACKED], {old: ids.get(int(place)) for place, old in record.get("ids", {}).items()})
         if not self.id:
-            outcome.checked_text()
-            return for_model(outcome)
+            return outcome.value_for_code()
         content: Any = msg_content_output(for_model(outcome))
         if not outcome.ok:
             content = content.split(_ERROR, 1)[-1]

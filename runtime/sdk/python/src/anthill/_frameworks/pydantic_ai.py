@@ -9,13 +9,13 @@ import hashlib
 import json
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import AsyncExitStack, asynccontextmanager, nullcontext
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from openai import AsyncOpenAI
 from pydantic import TypeAdapter, ValidationError
-from pydantic_ai import Agent, RunContext, Tool, __version__, direct
+from pydantic_ai import Agent, RunContext, Tool, __version__, capabilities, direct
 from pydantic_ai.agent import AbstractAgent, WrapperAgent
 from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering
 from pydantic_ai.durable_exec import (
@@ -25,9 +25,10 @@ from pydantic_ai.durable_exec import (
     JournalCallableOperationBackend,
     RoleBasedOperationConfig,
 )
-from pydantic_ai.exceptions import ApprovalRequired, CallDeferred, ModelRetry, ToolFailed
+from pydantic_ai.exceptions import ApprovalRequired, CallDeferred, ModelHTTPError, ModelRetry, ToolFailed
 from pydantic_ai.messages import ToolCallPart, ToolReturn
 from pydantic_ai.models import Model, infer_model
+from pydantic_ai.models.fallback import FallbackModel
 from pydantic_ai.models.openai import OpenAIChatModel
 from pydantic_ai.models.wrapper import WrapperModel
 from pydantic_ai.providers.openai import OpenAIProvider
@@ -39,7 +40,7 @@ from .._run import Run
 from .._steps import Args, Outcome, Step
 from .hooks import entering, hook, note_outside, own, owner_of
 from .tools import TOOL_CLASSES, Tools, for_model
-from .transport import NO_KEY, is_test_model, note_replaced, url_for
+from .transport import NO_KEY, having_fallback, is_test_model, note_replaced, url_for
 
 if TYPE_CHECKING or tuple(map(int, __version__.split(".")[:2])) >= (2, 79):
     from pydantic_ai._enqueue import UnitSideEffects, recording_unit_side_effects, unit_bodies_run_here
@@ -100,8 +101,8 @@ async def _iter(tools: Tools, original: Any, agent: Agent[Any, Any], *args: Any,
     # Its hooks are costly, and needed only if something else may select a model or have durable operations.
     is_changed = added or kwargs.get("spec") or agent._override_model.get()
     is_plain = not is_changed and _capability_types(agent) == _DEFAULT_CAPABILITIES
-    capabilities = [_RecordTools(durability), *([] if is_plain else [durability]), *added]
-    kwargs.update(model=model, infer_name=False, capabilities=capabilities)
+    ours = [_RecordTools(durability), *([] if is_plain else [durability])]
+    kwargs.update(model=model, infer_name=False, capabilities=[*ours, *added])
     with entering(None):
         async with original(agent, *args, **kwargs) as run:
             yield run
@@ -117,10 +118,11 @@ def _recorded(tools: Tools, model: Model | str | None) -> Model:
     if isinstance(model, Model) and _is_native(model):
         return model
     if isinstance(model, WrapperModel):
-        # `copy` recurses without end in the `__getattr__` of older versions.
-        wrapper = object.__new__(type(model))
-        vars(wrapper).update(vars(model), wrapped=_recorded(tools, model.wrapped))
-        return wrapper
+        return _copy(model, wrapped=_recorded(tools, model.wrapped))
+    if isinstance(model, FallbackModel):
+        *others, last = [_recorded(tools, each) for each in model.models]
+        members = map(_WithFallback, others) if _catches_outage(model) else others
+        return _copy(model, models=[*members, last], _is_recorded=True)
     if isinstance(model, str) and model.startswith("anthropic:"):
         from pydantic_ai.providers.anthropic import AnthropicProvider
 
@@ -137,7 +139,47 @@ def _recorded(tools: Tools, model: Model | str | None) -> Model:
     return OpenAIChatModel((model or "unnamed").split(":", 1)[-1], provider=provider)
 
 
+def _copy(model: Model, **changes: Any) -> Model:
+    # `copy` recurses without end in the `__getattr__` of older versions.
+    copied = object.__new__(type(model))
+    vars(copied).update(vars(model), **changes)
+    return copied
+
+
+def _catches_outage(owner: Any) -> bool:
+    """Asks the exception classes in `fallback_on`, and not its predicates, which may have side effects."""
+    predicates = getattr(owner, "_predicates", None)
+    handlers = predicates.exception_handlers if predicates else owner._exception_handlers
+    own = (each for each in handlers if getattr(each, "__module__", "").startswith("pydantic_ai."))
+    return any(handler(ModelHTTPError(424, "")) for handler in own)
+
+
+class _WithFallback(WrapperModel):
+    async def request(self, *args: Any, **kwargs: Any) -> Any:
+        with having_fallback():
+            return await self.wrapped.request(*args, **kwargs)
+
+    @asynccontextmanager
+    async def request_stream(self, *args: Any, **kwargs: Any) -> AsyncIterator[Any]:
+        async with AsyncExitStack() as stack:
+            with having_fallback():
+                stream = await stack.enter_async_context(self.wrapped.request_stream(*args, **kwargs))
+            yield stream
+
+
+if hasattr(capabilities, "ModelFallback"):
+
+    @hook(capabilities.ModelFallback, "prepare_model_request")
+    async def _prepare_attempt(_: Tools, original: Any, fallback: Any, *args: Any, **kwargs: Any) -> Any:
+        request_context = await original(fallback, *args, **kwargs)
+        if any(not fallback._already_attempted(each) for each in fallback._remaining) and _catches_outage(fallback):
+            request_context.model = _WithFallback(request_context.model)
+        return request_context
+
+
 def _is_native(model: Model) -> bool:
+    if isinstance(model, FallbackModel):
+        return "_is_recorded" in vars(model)
     if isinstance(model, WrapperModel):
         return _is_native(model.wrapped)
     if members := getattr(model, "models", None):
@@ -300,9 +342,13 @@ class _Toolset(WrapperToolset[Any]):
         except (ApprovalRequired, CallDeferred) as error:
             marker = next(marker for marker, deferral in _DEFERRALS.items() if isinstance(error, deferral))
             raise NoEffect(marker + json.dumps(to_jsonable_python(error.metadata))) from error
-        if isinstance(value, ToolReturn):
-            return _TOOL_RETURN.dump_python(value, mode="json")
-        return _TOOL_RETURN.dump_python(ToolReturn(value), mode="json")["return_value"]
+        try:
+            if isinstance(value, ToolReturn):
+                return _TOOL_RETURN.dump_python(value, mode="json")
+            return _TOOL_RETURN.dump_python(ToolReturn(value), mode="json")["return_value"]
+        except (TypeError, ValueError):
+            # The function has returned, so this must not look like its failure. The step reports the value.
+            return value
 
 
 def _split(outcome: Outcome) -> tuple[Outcome, UnitSideEffects | None]:

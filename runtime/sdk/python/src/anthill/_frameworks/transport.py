@@ -9,9 +9,11 @@ import importlib
 import json
 import re
 from collections.abc import AsyncIterator, Generator, Iterator
+from contextvars import ContextVar
 from typing import Any
 
 from .._errors import AnthillError
+from .._run import OpenStep, open_steps
 from .._steps import log
 from .._threads import start
 from .hooks import hook
@@ -24,6 +26,21 @@ _ROUTES = ("/chat/completions", "/responses", "/messages", "/messages/count_toke
 _UNSUPPORTED = ("/responses/compact", "/completions")
 # The daemon retries, and a repeated request would be another step.
 _HEADERS = {"content-type": "application/json", "x-should-retry": "false"}
+
+# If the caller has a fallback model left, the steps that it is within. A step that it opens would not fall back.
+_fallback_steps: ContextVar[tuple[OpenStep, ...] | None] = ContextVar("anthill_fallback", default=None)
+
+
+@contextlib.contextmanager
+def having_fallback(is_left: bool = True) -> Iterator[None]:
+    """Has the daemon report an outage at once, with status 424, instead of waiting for the provider."""
+    token = _fallback_steps.set(open_steps() if is_left else _fallback_steps.get())
+    try:
+        yield
+    finally:
+        # A generator may be closed in another context.
+        with contextlib.suppress(ValueError):
+            _fallback_steps.reset(token)
 
 
 def url_for(provider: str) -> str:
@@ -98,7 +115,8 @@ def _intercept(httpx: Any) -> None:
 
 def _passed_headers(request: Any) -> dict[str, str]:
     betas = {name: request.headers[name] for name in ["anthropic-beta"] if name in request.headers}
-    return {**betas, "anthill-provider": request.url.netloc.decode()}
+    fallback = {"anthill-fallback": "true"} if _fallback_steps.get() == open_steps() else {}
+    return {**betas, **fallback, "anthill-provider": request.url.netloc.decode()}
 
 
 def _model_call(request: Any, httpx: Any) -> tuple[str, dict[str, Any]] | None:

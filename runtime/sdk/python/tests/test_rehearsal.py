@@ -1,0 +1,95 @@
+"""Rehearsals and `run_job`, which start their own daemons."""
+
+import os
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from anthill import RehearsalFailed, rehearse
+
+WORKER = """
+import random
+import sys
+from anthill import Worker
+
+worker, cart = Worker(), []
+
+def add(item):
+    cart.append(item)
+
+def send(text):
+    with open("sent", "a") as file:
+        file.write(text)
+
+@worker.role("shop")
+def shop(task, goal):
+    reply = task.ask(goal + (str(random.random()) if goal == "request" else "")).text
+    task.step("add", add if goal == "memory" else lambda item: None, {"item": "tea"}, effect="read")
+    task.step("send", send, {"text": reply}, effect="ask" if goal == "ask" else "write")
+    return [reply, cart, random.random() if goal == "result" else task.params["missing"] if goal == "error" else 1]
+"""
+
+
+@pytest.fixture(autouse=True)
+def directory(monkeypatch):
+    # The paths of `tmp_path` can be too long for a socket.
+    with tempfile.TemporaryDirectory(prefix="anthill-") as directory:
+        monkeypatch.chdir(directory)
+        monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parent.parent / "src"))
+        Path("worker.py").write_text(f"{WORKER}\nworker.run()")
+        yield
+
+
+@pytest.fixture
+def options(anthill_config):
+    return {"config": anthill_config, "model": "mock/model", "timeout": 100}
+
+
+def test_a_rehearsal_calls_models_and_writes_once(options, world):
+    passed = rehearse("worker.py", "ask", at=[1, "send"], approve=True, **options)
+    assert (passed.result, passed.steps, passed.kills) == (["echo ask", [], 1], ["add", "send"], [1, 2])
+    assert (Path("sent").read_text(), len(world.log)) == ("echo ask", 1)
+
+
+@pytest.mark.parametrize(
+    ("goal", "message"),
+    [
+        ("memory", r'(?s)result differs.*"tea".*`add` \(worker.py:8\) changes `cart`.*`memory`'),
+        ("result", r"(?s)result differs.*- 0\.\d+.*\+ 0\.\d+"),
+        ("request", r"(?s)replay stopped.*a model call, at worker.py:17"),
+        ("error", r"first run did not end.*KeyError.*worker.py:20"),
+        ("ask", "needs approval"),
+    ],
+)
+def test_a_rehearsal_names_the_fault(goal, message, options, world):
+    with pytest.raises(RehearsalFailed, match=message):
+        rehearse("worker.py", goal, **options)
+    assert len(world.log) == 1
+
+
+def test_the_command_rehearses_a_script_that_runs_its_own_job(anthill_config):
+    Path("config.toml").write_text(anthill_config)
+    Path("script.py").write_text(f"{WORKER}\nprint(worker.run_job('shop', 'other'))")
+    command = [sys.executable, "-m", "anthill", "rehearse", "script.py", "--config=config.toml", "--model=mock/model"]
+    passed = subprocess.run([*command, "--goal=order"], capture_output=True, text=True, timeout=120)
+    assert passed.returncode == 0 and passed.stdout.startswith("The job ends the same"), passed.stderr
+    failed = subprocess.run([*command, "--goal=memory"], capture_output=True, text=True, timeout=120)
+    assert failed.returncode == 1 and "changes `cart`" in failed.stderr
+
+
+def test_a_script_runs_its_own_job_and_continues_it_under_the_same_key(anthill_config, world):
+    Path("config.toml").write_text(f'serve.listen = "off"\ntelemetry.metrics_addr = "127.0.0.1:0"{anthill_config}')
+    call = "worker.run_job('shop', sys.argv[1], model='mock/model', idempotency_key=sys.argv[1])"
+    Path("script.py").write_text(f"{WORKER}\nprint(*{call}.split(), sep='')")
+
+    def script(goal):
+        environment = {**os.environ, "ANTHILL_CONFIG": "config.toml"}
+        command = [sys.executable, "script.py", goal]
+        return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120)
+
+    assert [script("order").stdout for _ in range(2)] == ['["echoorder",[],1]\n'] * 2
+    assert (Path("sent").read_text(), len(world.log)) == ("echo order", 1)
+    assert "JobError" in script("error").stderr

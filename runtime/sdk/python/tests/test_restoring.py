@@ -1,0 +1,159 @@
+"""A replay restores what a tool has changed, or pauses."""
+
+import dataclasses
+import json
+import operator
+from typing import TYPE_CHECKING, Annotated
+
+import pydantic_ai
+import pytest
+from example_agents import FRAMEWORKS, LangChain, PydanticAI
+from langchain.agents import AgentState
+from langchain.agents.middleware import TodoListMiddleware
+from langchain.tools import ToolRuntime
+from langchain_core.messages import ToolMessage
+from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.config import get_config
+from langgraph.func import entrypoint
+from langgraph.func import task as graph_task
+from langgraph.graph import MessagesState, StateGraph
+from langgraph.types import Command
+from mock_world import approve, until
+
+if TYPE_CHECKING:
+    from sqlite3 import Connection
+
+
+@pytest.fixture
+def replay(client, run):
+    """Runs an async handler to its end twice, and returns the job."""
+
+    def replay(handler):
+        async def restarted(task):
+            result = await handler(task)
+            await task.step("restart", lambda: None, effect="ask")
+            return result
+
+        approve(client, job := run(restarted, waits=False, work={"attempts_max": 1}))
+        return job
+
+    return replay
+
+
+@pytest.fixture
+def replayed(client, replay):
+    return lambda handler: json.loads(client.result(replay(handler), through_pauses=True))
+
+
+@pytest.mark.parametrize("framework", FRAMEWORKS.values(), ids=FRAMEWORKS)
+def test_a_memory_tool_runs_again(framework, replayed, world):
+    async def handler(task):
+        facts = []
+
+        def remember(fact: str) -> str:
+            """Saves a fact."""
+            facts.append(fact)
+            return "saved"
+
+        agent = task.wrap(framework.agent(world.url, [remember]), effects={"remember": "memory"})
+        return [await framework.run(agent, "order"), facts]
+
+    world.script = lambda _: [[("remember", {"fact": "late"})]]
+    assert (replayed(handler), len(world.log)) == (["saved", ["late"]], 2)
+
+
+def test_a_built_in_memory_tool_is_no_write(client, replay, world):
+    async def handler(task):
+        agent = task.wrap(LangChain.agent(world.url, [], middleware=[TodoListMiddleware()]))
+        return (await agent.ainvoke({"messages": [("user", "order")]}))["todos"]
+
+    todos = [{"content": "Refund.", "status": "pending"}]
+    world.script = lambda _: [[("write_todos", {"todos": todos})]]
+    assert json.loads(client.result(job := replay(handler), through_pauses=True)) == todos
+    assert client.show(job)["effects"]["done"] == 1
+
+
+class Files(AgentState):
+    files: Annotated[list[str], operator.add]
+
+
+def test_a_tools_writes_to_a_channel_are_replayed(replayed, world):
+    calls = []
+
+    def save() -> str:
+        """Saves a file, as deepagents does."""
+        calls.append(1)
+        get_config()["configurable"]["__pregel_send"]([("files", ["report"])])
+        return "saved"
+
+    async def handler(task):
+        agent = task.wrap(LangChain.agent(world.url, [save], state_schema=Files))
+        return (await agent.ainvoke({"messages": [("user", "order")]}))["files"]
+
+    world.script = lambda _: [[("save", {})]]
+    assert (replayed(handler), calls) == (["report"], [1])
+
+
+def test_a_handoff_is_replayed_without_doubling_messages(replayed, world):
+    def transfer(runtime: ToolRuntime):
+        """Hands over."""
+        messages = [*runtime.state["messages"], ToolMessage("yours", tool_call_id=runtime.tool_call_id)]
+        return Command(goto="billing", update={"messages": messages}, graph=Command.PARENT)
+
+    graph = StateGraph(MessagesState).add_node("triage", LangChain.agent(world.url, [transfer]))
+    graph = graph.add_node("billing", LangChain.agent(world.url, [])).set_entry_point("triage").compile()
+
+    async def handler(task):
+        return [each.text for each in (await task.wrap(graph).ainvoke({"messages": [("user", "order")]}))["messages"]]
+
+    world.script = lambda _: [[("transfer", {})]]
+    assert (replayed(handler), len(world.log)) == (["order", "", "yours", "yours"], 2)
+
+
+def test_a_finished_graph_task_is_skipped_in_a_replay(replayed):
+    sent = []
+
+    @graph_task
+    def mail(to):
+        sent.append(to)
+        return {to}
+
+    @entrypoint(checkpointer=InMemorySaver())
+    async def workflow(names):
+        return [sorted(await each) for each in [mail(name) for name in names]]
+
+    async def handler(task):
+        return await task.wrap(workflow).ainvoke(["ann", "bo", "ann"], {"configurable": {"thread_id": "mails"}})
+
+    assert (replayed(handler), sorted(sent)) == ([["ann"], ["bo"], ["ann"]], ["ann", "ann", "bo"])
+
+
+@dataclasses.dataclass
+class Note:
+    text: str
+
+
+@dataclasses.dataclass
+class Notes:
+    notes: list[Note]
+    connection: "Connection | None" = None
+
+
+@pytest.mark.parametrize("is_lost", [False, True], ids=["restored", "lost"])
+def test_a_job_succeeds_only_with_its_run_context(is_lost, client, replay, world):
+    def note(ctx: pydantic_ai.RunContext[Notes]) -> str:
+        ctx.deps.notes.append(Note("late"))
+        ctx.deps.connection = object() if is_lost else None
+        return "noted"
+
+    async def handler(task):
+        await task.wrap(PydanticAI.agent(world.url, [note])).run("order", deps=(deps := Notes([])))
+        return [each.text for each in deps.notes]
+
+    world.script = lambda _: [[("note", {})]]
+    job = replay(handler)
+    if is_lost:
+        row = until(lambda: (row := client.show(job)).get("reason") == "diverged" and row)
+        assert "`connection`, which `note` has set" in row["detail"] and "`memory`" in row["detail"]
+    else:
+        assert json.loads(client.result(job, through_pauses=True)) == ["late"]
