@@ -1,6 +1,6 @@
 import { ToolLoopAgent, type LanguageModel, type ToolSet } from "ai";
 import { calls, checkTools, during, interceptRequests, recordedModel } from "./ai/models.js";
-import { identityOf, Tools, type Effects } from "./ai/tools.js";
+import { identityOf, Tools, type Effects, type Writer } from "./ai/tools.js";
 import { messageOf, PermanentError } from "./errors.js";
 import { checks } from "./model.js";
 import { scope } from "./run.js";
@@ -9,6 +9,8 @@ import type { Task } from "./task.js";
 export interface WrapOptions {
   /** The effect of each tool, by name, also of subagents' tools. A tool that is not listed is a write. */
   effects?: Effects;
+  /** The writer of a UI message stream. A replay repeats what the tools have written to it. */
+  writer?: Writer;
 }
 
 type ToolCall = { toolName: string; toolCallId: string; input: unknown };
@@ -33,7 +35,7 @@ let isFollowing = false;
  * Returns a copy of a `ToolLoopAgent`, or of the settings of `generateText` or `streamText`, whose model calls and tools are steps of the task.
  * From then on, so are those of every other call that the task makes with the AI SDK.
  */
-export function wrap<T extends object>(task: Task, target: T, { effects = {} }: WrapOptions = {}): T extends { generate: unknown } ? T : T & { model: LanguageModel } {
+export function wrap<T extends object>(task: Task, target: T, { effects = {}, writer }: WrapOptions = {}): T extends { generate: unknown } | { withOptions: unknown } ? T : T & { model: LanguageModel } {
   if ("generate" in target && !("settings" in target && "prepareCall" in target)) {
     throw new PermanentError("only a ToolLoopAgent can be wrapped; in another agent, wrap the settings that it passes to `generateText` or `streamText`");
   }
@@ -41,6 +43,8 @@ export function wrap<T extends object>(task: Task, target: T, { effects = {} }: 
   const tools = Tools.of(task);
   checks.set(tools.run, (request) => checkTools(tools, request));
   tools.declare(effects);
+  if (writer) tools.follow(writer);
+  if ("withOptions" in target) return task.wrap(target as never);
   return ("generate" in target ? copyAgent(tools, target, effects) : copySettings(tools, target, effects)) as never;
 }
 

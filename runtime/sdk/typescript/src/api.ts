@@ -3,21 +3,27 @@
 export type JobStatus = "running" | "paused" | "succeeded" | "failed" | "cancelled";
 
 export interface Budget {
-  usd?: number;
+  usd?: number | string;
   tokens_in?: number;
   tokens_out?: number;
   steps?: number;
   tool_calls?: number;
+  search_steps?: number;
+  agents?: number;
   /** A duration, such as `10m`. */
-  wall?: string;
-  [field: string]: unknown;
+  wall?: string | number;
 }
 
-export interface JobSpec {
+export interface JobSpec extends JobOptions {
   name: string;
   goal: string;
   /** A bundle's name, or that of a role that a worker has declared. */
   bundle?: string;
+}
+
+/** The keys of a job file, apart from `bundle` and `goal`. */
+export interface JobOptions {
+  name?: string;
   model?: string;
   budget?: Budget;
   params?: Record<string, unknown>;
@@ -25,7 +31,18 @@ export interface JobSpec {
   /** The end user, by which the job can be listed and erased. */
   user?: string;
   labels?: Record<string, string>;
-  [field: string]: unknown;
+  tenant?: string;
+  inputs?: object[];
+  /** A table to run one role on, such as the result of `upload`. */
+  rows?: string | { path: string; role?: string; key?: string; expected?: string; sheet?: string; header?: string; encoding?: string; sample?: number; format?: TableFormat; fresh?: boolean };
+  shape?: string;
+  plan?: object;
+  workspace?: boolean | object;
+  review?: object;
+  routing?: object;
+  knowledge?: object;
+  work?: object;
+  output?: object;
 }
 
 export interface LabelFilter {
@@ -162,8 +179,6 @@ export interface OutcomeResponse {
 /** A job over a table, which needs no goal. */
 export interface TableJobSpec extends Partial<JobSpec> {
   name: string;
-  /** A table to run one role on, such as the result of `upload`. */
-  rows?: string | { path: string; role?: string; key?: string; expected?: string; sheet?: string; header?: string; encoding?: string; sample?: number; format?: TableFormat; fresh?: boolean };
 }
 
 export type TableFormat = "csv" | "tsv" | "xlsx" | "jsonl";

@@ -208,6 +208,17 @@ export class Client {
   }
 }
 
+/** @internal Returns the approvals that a job waits for, or undefined if it has ended or needs something else to go on. */
+export async function waitingFor({ jobs, approvals }: Client, id: string): Promise<string[] | undefined> {
+  const job = await jobs.show(id);
+  if (job.status !== "paused") return isUnderWay(job) ? [] : undefined;
+  const ids = [];
+  for await (const { approval } of approvals.list({ jobId: id })) ids.push(approval.approval_id);
+  // The job may have been approved, and may even have paused again, since it was read.
+  const now = ids.length > 0 || isUnderWay(job) ? undefined : await jobs.show(id);
+  return now && !isUnderWay(now) && now.seq === job.seq ? undefined : ids;
+}
+
 /** Builds a path in which each value stays one segment. */
 function path(parts: TemplateStringsArray, ...values: string[]): string {
   return String.raw(parts, ...values.map((value) => encodeURIComponent(value)));

@@ -34,15 +34,26 @@ export class NoEffectError extends Error {
   override name = "NoEffectError";
 }
 
-/** A step that failed or was denied. Its message is the recorded one, so it is the same on replay. */
+/** @internal Pauses the job, because its replay cannot restore something. */
+export class PauseError extends PermanentError {}
+
+/** @internal The errors of steps that have the class of what the step threw. */
+export const failures = new WeakSet<object>();
+
+/** A step that failed or was denied. Its message is the recorded one, so it is the same on replay. It also has the class and the properties of what the step threw. */
 export class StepError extends Error {
   override name = "StepError";
 
   constructor(readonly result: Result) {
     super([result.text, result.note].filter(Boolean).join("\n"));
   }
+
+  static override [Symbol.hasInstance](value: unknown): boolean {
+    return super[Symbol.hasInstance](value) || (this === StepError && failures.has(value as object));
+  }
 }
 
 export function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
+  const message = (error as Error | undefined)?.message;
+  return typeof message === "string" ? message : String(error);
 }

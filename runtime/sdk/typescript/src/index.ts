@@ -5,4 +5,4 @@ export { AnthillError, LeaseLostError, NoEffectError, PermanentError, StepError 
 export type * from "./protocol.js";
 export { stepId } from "./run.js";
 export type { Check, Handler, StepOptions, Task } from "./task.js";
-export { Worker, type RoleOptions, type WorkerOptions } from "./worker.js";
+export { Worker, type RoleOptions, type RunJobOptions, type WorkerOptions } from "./worker.js";

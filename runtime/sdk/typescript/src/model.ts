@@ -4,6 +4,7 @@ import { AnthillError } from "./errors.js";
 import type { Run } from "./run.js";
 
 const ROUTES = ["/chat/completions", "/responses", "/messages", "/messages/count_tokens", "/embeddings"];
+const PASSED_HEADERS = ["anthropic-beta", "anthill-fallback"];
 
 export interface ModelRequest {
   host: string;
@@ -27,8 +28,7 @@ export function modelRequest(url: unknown, init: RequestInit = {}): ModelRequest
 export async function callModel(run: Run, request: ModelRequest): Promise<Response> {
   checks.get(run)?.(request);
   const { host, path, body, fields, init: { headers, signal } } = request;
-  const beta = new Headers(headers).get("anthropic-beta");
-  const passed = { "anthill-provider": host, ...(beta && { "anthropic-beta": beta }) };
+  const passed = { "anthill-provider": host, ...Object.fromEntries([...new Headers(headers)].filter(([name]) => PASSED_HEADERS.includes(name))) };
   return new Promise((resolve, reject) => {
     // The response is read to its end even if the client stops, because a later lease needs the number of replies.
     let reader: ReadableStreamDefaultController | undefined;

@@ -3,6 +3,9 @@
 /** `idempotent` is a write that may run again under the same ID, and `ask` is a write that needs approval. */
 export type Effect = "read" | "idempotent" | "write" | "ask";
 
+/** A tool may also be declared to change only the process's memory. It then runs again in a replay. */
+export type ToolEffect = Effect | "memory";
+
 /** The tokens whose leases have ended, and those of them whose tasks are expected to continue. */
 export interface Heartbeat {
   lost: string[];
@@ -49,6 +52,10 @@ export interface Question {
   schema?: object;
   images?: { media_type: string; data: string }[];
   tools?: ToolSpec[];
+  tool_choice?: string | object;
+  temperature?: number;
+  reasoning_effort?: string;
+  answer_tokens_max?: number;
   before?: ({ asked: string } | { replied: string } | { called: { text: string; calls: ToolCall[] } } | { returned: { id: string; text: string } })[];
 }
 

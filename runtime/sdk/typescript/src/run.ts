@@ -1,10 +1,10 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { setMaxListeners } from "node:events";
 import { isDeepStrictEqual } from "node:util";
-import { AnthillError, LeaseLostError } from "./errors.js";
+import { AnthillError, LeaseLostError, PauseError } from "./errors.js";
 import { Gate } from "./gate.js";
 import type { Lease, ModelCall } from "./lease.js";
-import type { Result, TaskInfo } from "./protocol.js";
+import type { Result, TaskInfo, ToolEffect } from "./protocol.js";
 
 /** A step between its `run` and its result. */
 export interface OpenStep {
@@ -20,6 +20,14 @@ export interface OpenStep {
   result?: Result;
   /** True once its function has returned. A callback that outlives it is not within it. */
   hasReturned?: boolean;
+}
+
+/** A step as a rehearsal describes it. `source` is the application's function. */
+export interface StepInfo {
+  name: string;
+  args: object;
+  effect: ToolEffect;
+  source: object;
 }
 
 interface Order {
@@ -44,7 +52,7 @@ export class Run {
   closed: Error | undefined;
   /** True once the handler has returned. Only its check, which is a step, may then start calls. */
   hasReturned = false;
-  /** The parts of a context that a replay could not restore. No write runs without them. */
+  /** The parts of a context that a replay could not restore. No write runs without them, and the task does not finish. */
   readonly unrestored: string[] = [];
   readonly #calls = new Set<Promise<unknown>>();
   // The daemon takes 64 messages of a task at once. Those that wait behind a write must leave room for those within it, and for its `done`.
@@ -153,6 +161,21 @@ export class Run {
     } finally {
       this.end();
     }
+  }
+
+  /** Surrounds a step, whether it runs or is replayed. */
+  taking<T>(_step: StepInfo, take: () => Promise<T>): Promise<T> {
+    return take();
+  }
+
+  /** Is called when the handler has returned, before its work is checked or sent. */
+  async noteResult(_work: unknown): Promise<void> {
+    if (this.loss) throw new PauseError(`${this.loss}; if that tool changes nothing else, declare it as \`memory\` and resume the job; otherwise keep JSON values there`);
+  }
+
+  /** Describes what the replay could not restore, if anything. */
+  get loss(): string | undefined {
+    return this.unrestored.length > 0 ? `after a restart, ${[...new Set(this.unrestored)].join(" and ")} could not be restored` : undefined;
   }
 
   /** Starts a call of the handler, unless the run is over. */

@@ -1,10 +1,13 @@
 import { once } from "node:events";
+import { resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Worker as Thread } from "node:worker_threads";
-import type { Job } from "./api.js";
+import type { Job, JobOptions } from "./api.js";
+import { Client, waitingFor } from "./client.js";
 import { Connection, isTransient, retry, type ConnectionOptions } from "./connection.js";
 import { messageOf } from "./errors.js";
 import { Lease } from "./lease.js";
+import { startIfNeeded, type Stop } from "./local.js";
 import type { Heartbeat, TaskInfo } from "./protocol.js";
 import { Run } from "./run.js";
 import { Task, type Check, type Handler } from "./task.js";
@@ -42,6 +45,13 @@ export interface WorkerOptions extends ConnectionOptions {
   log?: (message: string) => void;
 }
 
+export interface RunJobOptions extends JobOptions {
+  /** After a crash, a call with the same key continues the same job. */
+  idempotencyKey?: string;
+}
+
+const isRehearsed = Boolean(process.env.ANTHILL_REHEARSAL_LOG);
+const JOB_POLL_MS = 200;
 /** How often a worker without a free slot asks for the tasks that it holds. The daemon reserves them for two seconds. */
 const HELD_POLL_MS = 500;
 /** The longest time between two checks of whether the job of a waiting handler has ended. */
@@ -65,6 +75,7 @@ export class Worker {
   /** The handlers that wait for a lease, oldest first, with their timers. */
   readonly #waiting = new Map<Run, NodeJS.Timeout>();
   #isRunning = false;
+  #probe: typeof import("./probe.js") | undefined;
 
   constructor(options: WorkerOptions = {}) {
     if (options.slots !== undefined && !(Number.isInteger(options.slots) && options.slots > 0)) throw new RangeError("`slots` must be a positive integer");
@@ -72,8 +83,9 @@ export class Worker {
     if (!(waitSeconds >= 0 && waitSeconds <= 24 * 86400 && waitingMax >= 0 && waitingMax <= 5000)) {
       throw new RangeError("`waitSeconds` must be from 0 to 24 days, and `waitingMax` from 0 to 5000");
     }
-    this.#options = { ...options };
-    this.#connection = new Connection(options);
+    // Whatever a rehearsed script says, it must not take the tasks of a real daemon.
+    this.#options = isRehearsed ? { server: process.env.ANTHILL_SERVER, version: options.version, slots: 1, leaseSeconds: 10 } : { ...options };
+    this.#connection = new Connection(this.#options);
     this.#log = options.log ?? ((message) => console.error(`anthill: ${message}`));
   }
 
@@ -103,13 +115,50 @@ export class Worker {
     const stopping = signal ?? stop.signal;
     try {
       if (this.#options.declare !== false) await this.#declare(stopping);
-      onReady?.();
+      if (isRehearsed) (this.#probe = await import("./probe.js")).writeLog({ roles: [...this.#roles.keys()] });
+      else onReady?.();
       await this.#work(stopping);
     } catch (error) {
       if (!stopping.aborted || error !== stopping.reason) throw error;
     } finally {
       drain();
       this.#isRunning = false;
+    }
+  }
+
+  /**
+   * Submits a job for one of this worker's roles, works until it has ended, and returns its result as text. It waits for approvals, and throws if the job
+   * fails or pauses for another reason. Without a server or a key it uses the data directory's daemon, and runs one for the time of the call if there is none.
+   */
+  async runJob(role: string, goal: string, { idempotencyKey, ...spec }: RunJobOptions = {}): Promise<string> {
+    if (!this.#roles.has(role)) throw new RangeError(`the worker has no role \`${role}\`; add it with \`worker.role\``);
+    if (isRehearsed) return this.run().then(() => process.exit());
+    const { ANTHILL_SERVER, ANTHILL_KEY, ANTHILL_DATA_DIR } = process.env;
+    const socket = this.#options.server || this.#options.key || ANTHILL_SERVER || ANTHILL_KEY ? undefined : resolve(ANTHILL_DATA_DIR || ".anthill", "anthill.sock");
+    const options = { ...this.#options, server: socket ?? this.#options.server };
+    const [worker, client, stop] = [new Worker(options), new Client(options), new AbortController()];
+    for (const [name, each] of this.#roles) worker.#roles.set(name, each);
+    let stopDaemon: Stop | undefined;
+    let running: Promise<void> | undefined;
+    // The daemon may be another script's, and end with it.
+    const withDaemon = <T>(request: () => Promise<T>) => retry(async () => {
+      if (socket) stopDaemon = (await startIfNeeded(socket)) ?? stopDaemon;
+      return request();
+    }, (error) => Boolean(running || socket) && error.code === "AH0703");
+    try {
+      // A worker would wait for a daemon that cannot be reached.
+      await withDaemon(() => client.jobs.list({ pageSize: 1 }).next());
+      await new Promise<void>((onReady, reject) => (running = worker.run({ signal: stop.signal, onReady })).catch(reject));
+      const id = await client.jobs.submit({ name: role, ...spec, bundle: role, goal }, { idempotencyKey });
+      for (let known: string[] = [], approvals; (approvals = await withDaemon(() => waitingFor(client, id))); known = approvals) {
+        for (const each of approvals) if (!known.includes(each)) this.#log(`a call needs approval; see \`anthill approval show ${each}\``);
+        await Promise.race([running, sleep(JOB_POLL_MS)]);
+      }
+      return (await withDaemon(() => client.jobs.result(id))).replace(/\n$/, "");
+    } finally {
+      stop.abort();
+      await running?.catch(() => {});
+      await stopDaemon?.();
     }
   }
 
@@ -142,7 +191,7 @@ export class Worker {
         const free = Math.max(slots - leases.size, 0);
         const request = { roles, version, slots: free, holding: [...this.#runs.keys()], wait_seconds: isFirst || free === 0 ? 0 : 25, lease_seconds: leaseSeconds };
         const { tasks } = await this.#post<{ tasks: LeasedTask[] }>("/worker/lease", request, signal);
-        if (isFirst) this.#log(`connected to ${this.#connection.server} for the roles ${roles.join(", ")}${version ? `, version ${version}` : ""}`);
+        if (isFirst && !isRehearsed) this.#log(`connected to ${this.#connection.server} for the roles ${roles.join(", ")}${version ? `, version ${version}` : ""}`);
         for (const task of tasks) {
           const { token } = task;
           const lease = new Lease(this.#connection, token);
@@ -186,7 +235,7 @@ export class Worker {
   }
 
   #start(lease: Lease, role: string, info: TaskInfo): Run {
-    const run = new Run(lease, info);
+    const run = new (this.#probe?.RehearsedRun ?? Run)(lease, info);
     const { id } = info.task;
     this.#runs.set(id, run);
     run.signal.addEventListener("abort", () => {

@@ -8,6 +8,7 @@ import { createAnthropic } from "@ai-sdk/anthropic";
 import { createOpenAI } from "@ai-sdk/openai";
 import * as ai from "ai";
 import { generateImage, generateText, streamText, ToolLoopAgent, wrapLanguageModel } from "ai";
+import { MockLanguageModelV3 } from "ai/test";
 import { stepId } from "anthill-sdk";
 import { unrecorded, wrap } from "anthill-sdk/ai";
 import { z } from "zod";
@@ -296,6 +297,85 @@ describe(`wrap with AI SDK ${major}`, { concurrency: 4 }, () => {
       assert.deepEqual(seen, role === "restored" ? [customer] : []);
     });
   }
+
+  /** Runs a handler live and, after an approval, on replay. Returns the job, and the handler's values. */
+  async function twice(t, role, handler) {
+    const seen = [];
+    await world.serve(t, role, async (task, prompt) => {
+      seen.push(await handler(task, prompt));
+      await task.step("end", () => {}, { effect: "ask" }).catch(() => {});
+      return "ended";
+    }, { waitingMax: 0 });
+    const job = await world.submit(role);
+    await world.approver.approvals.deny((await world.approval(job)).approval.approval_id, "only a restart");
+    return [job, seen];
+  }
+
+  const pauseOf = (job) => until(async () => {
+    const { status, detail } = await world.client.jobs.show(job);
+    assert.notEqual(status, "succeeded");
+    return status === "paused" && /could not be restored/.test(detail) && detail;
+  });
+
+  for (const [form, call] of Object.entries(subagents)) {
+    it(`runs \`memory\` tools again in the order of their calls, and replays the calls within them: ${form}`, async (t) => {
+      const role = `memory-${form.toLowerCase()}`;
+      const [job, seen] = await twice(t, role, async (task, prompt) => {
+        const { model, tools: { search } } = settingsFor(world.mock.url);
+        const notes = [];
+        const slow = toolOf(async () => notes.push((await generateText({ model, prompt: `${role} inner` })).text));
+        wrap(task, {}, { effects: { slow: "memory", search: "read", fast: "memory" } });
+        await (await call({ ...settingsFor(world.mock.url), tools: { slow, search, fast: toolOf(() => notes.push("fast")) } }, prompt)).text;
+        return notes;
+      });
+      await resultOf(job, role, `${role} inner`);
+      assert.deepEqual([seen, counts(role), counts(`${role} inner`)], [Array(2).fill([`reply to ${role} inner`, "fast"]), [2, 1, 0], [1, 0, 0]]);
+    });
+  }
+
+  it("pauses instead of succeeding without a context, and resumes once the tool is `memory`", async (t) => {
+    let effect = "read";
+    const [job, seen] = await twice(t, "no-context", async (task, prompt) => {
+      const context = { seen: new Set() };
+      const tools = { visit: toolOf((_, options) => void (options.experimental_context ?? options.context).seen.add(7)) };
+      await generateText({ ...wrap(task, { ...settingsFor(world.mock.url), tools, experimental_context: context, toolsContext: { visit: context } }, { effects: { visit: effect } }), prompt });
+      return context.seen.size;
+    });
+    assert.match(await pauseOf(job), /`seen`, which `visit` has set.*`memory`/);
+    effect = "memory";
+    await world.client.jobs.resume(job);
+    await resultOf(job, "no-context");
+    assert.deepEqual(seen, [1, 0, 1]);
+  });
+
+  for (const method of ["write", "merge"]) {
+    it(`repeats what a tool has written to a UI stream, and pauses if it cannot: ${method}`, async (t) => {
+      let runs = 0;
+      const [job, seen] = await twice(t, `ui-${method}`, (task, prompt) => {
+        const execute = async ({ writer }) => {
+          const part = () => ({ type: "data-id", data: ++runs });
+          const tools = { create: toolOf(() => writer[method](method === "write" ? part() : ai.simulateReadableStream({ chunks: [part()] }))) };
+          await generateText({ ...wrap(task, { ...settingsFor(world.mock.url), tools }, { writer }), prompt });
+        };
+        return all(ai.createUIMessageStream({ execute }));
+      });
+      if (method === "merge") return assert.match(await pauseOf(job), /`create` has sent to the UI stream/);
+      await resultOf(job, "ui-write");
+      assert.deepEqual(seen, Array(2).fill([{ type: "data-id", data: 1 }]));
+    });
+  }
+
+  it("keeps a mock model offline, and records its tools", async (t) => {
+    const reply = (...content) => ({ content, finishReason: { unified: "stop" }, usage: { inputTokens: {}, outputTokens: {} }, warnings: [] });
+    const calling = new MockLanguageModelV3({ provider: "own", doGenerate: reply({ type: "tool-call", toolCallId: "1", toolName: "refund", input: '{"order":1}' }) });
+    const model = wrapLanguageModel({ model: new MockLanguageModelV3({ doGenerate: reply({ type: "text", text: "mocked" }) }), middleware: {} });
+    await world.serve(t, "offline", async (task, prompt) => {
+      await generateText({ ...wrap(task, { model: calling, tools: settingsFor(world.mock.url).tools }), prompt });
+      return (await new ToolLoopAgent({ model }).generate({ prompt })).text;
+    });
+    const job = await world.submit("offline");
+    assert.deepEqual([await world.result(job), counts("offline"), (await world.client.jobs.show(job)).effects.done], ["mocked\n", [0, 0, 1], 1]);
+  });
 
   it("restores the latest value of a field that parallel tools have changed", async (t) => {
     const cartOf = (options) => (options.experimental_context ?? options.context).cart;

@@ -22,7 +22,7 @@ it("the README's examples run in a project that has installed the packed SDK", a
 
   mkdirSync(join(dir, "node_modules/@ai-sdk"), { recursive: true });
   for (const name of ["ai", "@ai-sdk/openai-compatible"]) symlinkSync(join(root, "node_modules", name), join(dir, "node_modules", name));
-  const [worker, submit] = [...readFileSync(join(root, "README.md"), "utf8").matchAll(/```js\n(.*?)```/gs)].map((match) => match[1]);
+  const [worker, submit, runJob, rehearsal] = [...readFileSync(join(root, "README.md"), "utf8").matchAll(/```js\n(.*?)```/gs)].map((match) => match[1]);
   assert.ok(worker.trim().split("\n").length <= 10);
   writeFileSync(join(dir, "support.js"), `export { agent } from "${new URL("support/agent.js", import.meta.url)}";`);
   writeFileSync(join(dir, "worker.js"), worker);
@@ -35,4 +35,14 @@ it("the README's examples run in a project that has installed the packed SDK", a
   assert.equal(status, "paused");
   await world.approver.approvals.approve((await world.approval(job)).approval.approval_id);
   assert.equal(await world.result(job), "search 0 | refund 0\n");
+
+  // These need no running daemon, and no provider for a mock model.
+  const reply = JSON.stringify({ content: [{ type: "text", text: "mocked" }], finishReason: { unified: "stop" }, usage: { inputTokens: {}, outputTokens: {} }, warnings: [] });
+  writeFileSync(join(dir, "support.js"), `import { ToolLoopAgent } from "ai"; import { MockLanguageModelV3 } from "ai/test";
+    export const agent = new ToolLoopAgent({ model: new MockLanguageModelV3({ doGenerate: ${reply} }) });`);
+  writeFileSync(join(dir, "first.js"), worker.replace("await worker.run();", runJob));
+  writeFileSync(join(dir, "rehearsal.js"), `${rehearsal}console.log(result);`);
+  const options = { cwd: dir, env: { PATH: process.env.PATH, ANTHILL_BIN: process.env.ANTHILL_BIN, ANTHILL_DATA_DIR: "own" } };
+  for (const script of ["first.js", "rehearsal.js"]) assert.equal((await run(process.execPath, [script], options)).stdout, "mocked\n");
+  assert.match((await run("node_modules/.bin/anthill-sdk", ["--help"], options)).stdout, /usage: anthill-sdk rehearse/);
 });

@@ -1,6 +1,7 @@
 // The changes that a tool makes to the fields of its context. A replay applies them, because it does not run the tool.
 
 import { isDeepStrictEqual } from "node:util";
+import { isJson } from "../exceptions.js";
 
 const FIELD_LENGTH_MAX = 64 * 1024;
 
@@ -56,11 +57,5 @@ function snapshot(context: unknown): Fields {
 }
 
 function stored(value: unknown): unknown[] | null {
-  try {
-    const text = JSON.stringify(value);
-    const copy = JSON.parse(text);
-    return text.length <= FIELD_LENGTH_MAX && isDeepStrictEqual(copy, value) ? [copy] : null;
-  } catch {
-    return null;
-  }
+  return isJson(value, FIELD_LENGTH_MAX) ? [JSON.parse(JSON.stringify(value))] : null;
 }

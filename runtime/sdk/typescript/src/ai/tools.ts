@@ -2,24 +2,35 @@
 
 import { isDeepStrictEqual } from "node:util";
 import { asSchema, type Tool, type ToolSet } from "ai";
-import { NoEffectError, PermanentError } from "../errors.js";
-import type { Effect } from "../protocol.js";
-import { scope, type Run } from "../run.js";
+import { NoEffectError, PauseError, PermanentError } from "../errors.js";
+import type { ToolEffect } from "../protocol.js";
+import { scope, type OpenStep, type Run } from "../run.js";
+import { UNRECORDED } from "../step.js";
 import { Task } from "../task.js";
 import { restore, watch, type Changes } from "./context.js";
 
-export type Effects = Record<string, Effect>;
+export type Effects = Record<string, ToolEffect>;
+export interface Writer {
+  write(part: never): void;
+  merge(stream: never): void;
+}
 type Args = Record<string, unknown>;
+type Invoke = (args: Args) => Promise<unknown>;
+/** Runs a function as the step of a tool's call. */
+type Take = (fn: (args: Args) => unknown) => Promise<unknown>;
 
 /** From the least careful to the most. */
-const EFFECTS = ["read", "idempotent", "write", "ask"];
+const EFFECTS = ["read", "memory", "idempotent", "write", "ask"];
 const CONTEXT = "anthill/context";
+const ADMITTED = "anthill/admitted";
 /** The members of a tool that recording replaces. */
 const MEMBERS = ["execute", "needsApproval", "toModelOutput"] as const;
 
 /** The options of `execute` in AI SDK 6 and 7. */
 interface CallOptions {
   toolCallId: string;
+  /** One object for all calls of one reply. */
+  messages?: object;
   abortSignal?: AbortSignal;
   context?: unknown;
   experimental_context?: unknown;
@@ -33,7 +44,7 @@ const redirected = new WeakSet<Tool>();
 /** The tools of all agents that one task runs. */
 export class Tools {
   readonly run: Run;
-  readonly #effects = new Map<string, Effect>();
+  readonly #effects = new Map<string, ToolEffect>();
   /** The tools of the agents that the handler has wrapped. */
   readonly #wrappedNames = new Set<string>();
   readonly #adopted = new WeakMap<Tool, { name: string; copy: Tool }>();
@@ -44,6 +55,11 @@ export class Tools {
   readonly #times = new WeakMap<object, Map<string, number>>();
   /** The latest of these times, in microseconds. */
   #time = 0;
+  /** By reply of a model: the end of all its calls so far, and of the latest with the effect `memory`. */
+  readonly #turns = new WeakMap<object, { all?: Promise<unknown>; memory?: Promise<unknown> }>();
+  #writer: Writer | undefined;
+  /** By step: the parts that it has written to the UI stream. Null stands for a merged stream. */
+  readonly #written = new WeakMap<OpenStep, unknown[]>();
 
   private constructor(readonly task: Task) {
     this.run = Task.runOf(task);
@@ -80,8 +96,22 @@ export class Tools {
   /** Adds the effects of tools. Of two for one name, the more careful one applies. */
   declare(effects: Effects): void {
     for (const [name, effect] of Object.entries(effects)) {
-      if (!EFFECTS.includes(effect)) throw new PermanentError(`invalid effect \`${effect}\` of \`${name}\`; use read, idempotent, write or ask`);
+      if (!EFFECTS.includes(effect)) throw new PermanentError(`invalid effect \`${effect}\` of \`${name}\`; use read, memory, idempotent, write or ask`);
       if (EFFECTS.indexOf(effect) > EFFECTS.indexOf(this.#effects.get(name) ?? "")) this.#effects.set(name, effect);
+    }
+  }
+
+  /** Records what tools write to a UI message stream. They already hold the writer, so it is changed in place. */
+  follow(writer: Writer): void {
+    if (writer === this.#writer) return;
+    if (this.#writer) throw new PermanentError("the task already has another `writer`; let its tools write to one stream");
+    this.#writer = writer;
+    for (const method of ["write", "merge"] as const) {
+      const original = writer[method];
+      writer[method] = (part) => {
+        for (const step of this.run.steps) this.#written.get(step)?.push(method === "write" ? JSON.parse(JSON.stringify(part)) : null);
+        original.call(writer, part);
+      };
     }
   }
 
@@ -145,7 +175,7 @@ export class Tools {
     }
   }
 
-  #record(name: string, given: Tool, isWrapped: boolean, effect: Effect = "write"): Tool {
+  #record(name: string, given: Tool, isWrapped: boolean, effect: ToolEffect = "write"): Tool {
     // The provider runs such a tool, or the AI SDK returns its call to the handler.
     if (!given.execute) {
       if (this.#effects.get(name) === "ask") throw this.reject(`anthill cannot ask for \`${name}\`, which has no \`execute\`; give it one, or remove it from \`effects\``);
@@ -184,14 +214,17 @@ export class Tools {
       ...given,
       needsApproval: undefined,
       // The AI SDK reports what this throws, such as a denial, to the model as the tool's result.
-      execute: async (input: object, options: CallOptions) => {
+      execute: (input: object, options = {} as CallOptions) => this.#inTurn(options, effect === "memory", async () => {
         const key = options.toolCallId;
         const isListed = this.#effects.get(name) === "ask" || (this.asks.size > 0 && this.asks.has(identityOf(name, key, input)));
         const asks = isListed || (typeof needsApproval === "function" ? await needsApproval(input, options as never) : needsApproval);
         notes.delete(key);
         const step = { key, args: argsOf(input), effect: asks ? "ask" : effect, onNote: (note: string) => notes.set(key, note) } as const;
-        return this.run.abortable(options.abortSignal, this.#step(name, step, options.experimental_context ?? options.context, (args) => invoke(input, args, options)));
-      },
+        const take: Take = (fn) => this.task.take(name.replace(/[^\w-]/g, "_").slice(0, 64), fn, step, execute!);
+        const run: Invoke = (args) => invoke(input, args, options);
+        const context = options.experimental_context ?? options.context;
+        return this.run.abortable(options.abortSignal, effect === "memory" ? this.#inMemory(step.args, take, run) : this.#step(name, context, take, run));
+      }),
       toModelOutput: async (call) => {
         const note = notes.get(call.toolCallId);
         // A draft's result does not have the shape that the tool's own function expects.
@@ -204,18 +237,41 @@ export class Tools {
     return tool;
   }
 
-  /** Runs a tool's step, and records what it changes in its context. */
-  async #step(name: string, step: { args: Args; effect: Effect }, context: unknown, invoke: (args: Args) => Promise<unknown>): Promise<unknown> {
+  /** Runs a `memory` tool after the earlier calls of its reply and before the later ones, so that a replay makes the changes in the same order. */
+  #inTurn<T>({ messages = {} }: CallOptions, isInMemory: boolean, call: () => Promise<T>): Promise<T> {
+    const { all, memory } = this.#turns.get(messages) ?? {};
+    const result = (isInMemory ? all : memory)?.then(call) ?? call();
+    const ended = Promise.allSettled([all, result]).then(() => {});
+    this.#turns.set(messages, { all: ended, memory: isInMemory ? ended : memory });
+    return result;
+  }
+
+  /** Passes the policy in a step, and then runs the tool outside it. The record has the tool's result instead if it had another effect when it ran. */
+  async #inMemory(requested: Args, take: Take, invoke: Invoke): Promise<unknown> {
+    const outcome = (await take((args) => ({ [ADMITTED]: args }))) as { [ADMITTED]?: Args } | null;
+    return invoke(outcome?.[ADMITTED] ?? JSON.parse(JSON.stringify(requested)));
+  }
+
+  /** Runs a tool's step, and records what it changes in its context and writes to the UI stream. */
+  async #step(name: string, context: unknown, take: Take, invoke: Invoke): Promise<unknown> {
     let hasRun = false;
-    const outcome = await this.task.step(name.replace(/[^\w-]/g, "_").slice(0, 64), async (args) => {
+    const outcome = await take(async (args) => {
       hasRun = true;
+      const parts: unknown[] = [];
+      this.#written.set(this.run.steps.at(-1)!, parts);
       const changesSince = watch(context);
       const value = await invoke(args);
       const changes = changesSince();
       this.#time = Math.max(this.#time + 1, 1000 * Date.now());
-      return Object.keys(changes).length > 0 || isEnvelope(value) ? { [CONTEXT]: changes, at: this.#time, value } : value;
-    }, step);
+      return Object.keys(changes).length > 0 || parts.length > 0 || isEnvelope(value) ? { [CONTEXT]: changes, at: this.#time, parts, value } : value;
+    });
+    if (!hasRun && (context || this.#writer) && typeof outcome === "string" && outcome.startsWith(UNRECORDED)) this.run.unrestored.push(`the changes that \`${name}\` has made`);
+    if (!hasRun && Object.hasOwn(Object(outcome), ADMITTED)) throw (this.run.closed ??= new PauseError(`\`${name}\` was recorded with the effect \`memory\`; restore that and resume the job`));
     if (!isEnvelope(outcome)) return outcome;
+    for (const part of hasRun ? [] : (outcome.parts ?? [])) {
+      if (part && this.#writer) this.#writer.write(part as never);
+      else this.run.unrestored.push(`what \`${name}\` has sent to the UI stream`);
+    }
     // Parallel tools are replayed in any order, and an earlier value of a field must not replace a later one.
     const times = this.#times.get(Object(context)) ?? new Map<string, number>();
     this.#times.set(Object(context), times);
@@ -237,6 +293,6 @@ function argsOf(input: unknown): Args {
   return typeof input === "object" && input !== null && !Array.isArray(input) ? (input as Args) : { input };
 }
 
-function isEnvelope(value: unknown): value is { [CONTEXT]: Changes; at: number; value?: unknown } {
+function isEnvelope(value: unknown): value is { [CONTEXT]: Changes; at: number; parts?: unknown[]; value?: unknown } {
   return typeof value === "object" && value !== null && CONTEXT in value;
 }

@@ -21,6 +21,7 @@ export class Mock {
   #server = http.createServer(async (request, response) => {
     const body = await json(request).catch(() => undefined);
     if (!body) return response.destroy();
+    if (request.url.startsWith("/down/")) return response.writeHead(503).end();
     if (/\/(responses|messages)$/.test(request.url)) return this.#reply(request, body, response);
     if (request.url !== "/shop") return this.#complete(body, response);
     await this.#record(body.name, { kind: body.kind, order: body.order });
