@@ -150,7 +150,7 @@ describe("errors and plain clients", { concurrency: 4 }, () => {
   it("reaches a fallback model during an outage", async (t) => {
     await world.serve(t, "fallback", async (task, prompt) => {
       const first = { ...wrap(task, { model: "down/model" }), prompt, headers: { "anthill-fallback": "true" } };
-      return (await generateText(first).catch((error) => generateText({ model: createAnthropic()("claude-sonnet-4-5"), prompt: `status ${error.statusCode}` }))).text;
+      return (await generateText(first).catch((error) => generateText({ model: createAnthropic({ apiKey: "own-key" })("claude-sonnet-4-5"), prompt: `status ${error.statusCode}` }))).text;
     });
     assert.equal(await world.result(await world.submit("fallback", { model: undefined })), "reply to status 424\n");
   });

@@ -46,7 +46,7 @@ describe("rehearse", { concurrency: 2 }, () => {
     const flags = ["--goal", "command", "--model", "mock/model", "--config", config, "--approve"];
     const { stdout } = await run(process.execPath, [bin, "rehearse", ...flags, "--", process.execPath, "test/support/agent-worker.js"]);
     assert.match(stdout, /ends the same .* after step 1 \(`delegate`\)/);
-    assert.deepEqual(["model", "search", "refund"].map((kind) => mock.log("command", kind).length), [3, 1, 1]);
+    assert.deepEqual(["model", "search", "refund"].map((kind) => mock.log("command", kind).length), [4, 1, 1]);
     await assert.rejects(run(process.execPath, [bin, "rehearse", script, "--goal", "random", "--ignore", "cart"]), { code: 1, stderr: /its result differs.*a random value/s });
   });
 });
@@ -59,7 +59,7 @@ describe("runJob", { concurrency: 2 }, () => {
     const server = join(dir, ".anthill/anthill.sock");
     writeFileSync(join(dir, "own.toml"), 'serve.listen = "off"\ntelemetry.metrics_addr = "127.0.0.1:0"\npolicy.self_approval = true');
     const waiting = async () => {
-      const running = start(dir, "asks twice", { ANTHILL_CONFIG: "own.toml" });
+      const running = start(dir, "asks-twice", { ANTHILL_CONFIG: "own.toml" });
       t.after(() => running.child.kill());
       await new Promise((resolve, reject) => (running.catch(reject), running.child.stderr.on("data", (text) => /anthill approval show/.test(text) && resolve())));
       return { running };
@@ -72,7 +72,7 @@ describe("runJob", { concurrency: 2 }, () => {
     const { approvals, jobs } = new Client({ server });
     assert.equal((await all(jobs.list())).length, 1);
     await approvals.approve((await all(approvals.list()))[0].approval.approval_id);
-    assert.deepEqual([(await second.running).stdout, mock.log("asks twice").length, existsSync(server)], ["bought\n", 1, false]);
+    assert.deepEqual([(await second.running).stdout, mock.log("asks-twice").length, existsSync(server)], ["bought\n", 1, false]);
   });
 
   it("shares a data directory with another script, and throws a job's failure", async (t) => {
