@@ -72,7 +72,8 @@ class RehearsedRun(Run):
             yield
 
     def _die(self) -> None:
-        # The daemon is told first, so that the next process need not wait for the lease to expire.
+        # The daemon is told first, so that the next process need not wait for the lease to expire. It knows this
+        # message, and does not count it as a crash.
         self.stop_worker()
         self.attached().send({"fail": {"message": "a rehearsal killed its worker", "again": True}})
         os.kill(os.getpid(), getattr(signal, "SIGKILL", signal.SIGTERM))
@@ -99,7 +100,8 @@ def _definition(name: str) -> str | None:
 
 def _memory() -> dict[str, str]:
     """Returns a digest of each of the application's globals, captured variables and attributes, by name."""
-    loaded = list(sys.modules.items())
+    # multiprocessing gives the main module a second name.
+    loaded = [(name, each) for name, each in list(sys.modules.items()) if name != "__mp_main__"]
     modules = {name: each for name, each in loaded if _is_source(getattr(each, "__dict__", {}).get("__file__"))}
     values: dict[str, list[Any]] = {}
     for module_name, module in modules.items():

@@ -73,8 +73,6 @@ def rehearse(
     ):
         runs = _Runs(command, {**environment, "ANTHILL_SERVER": server}, Path(directory), client, timeout)
         job["labels"] = {**(job.get("labels") or {}), _LABEL: "true"}
-        # Each kill takes an attempt.
-        job["work"] = {**(job.get("work") or {}), "attempts_max": 10_000}
         first = runs.first(lambda roles: client.submit(role or _only(roles), goal, **job), approve)
         steps = [entry["step"] for entry in first if "step" in entry]
         kills = _kill_points(steps, at)
