@@ -1,7 +1,7 @@
 // The recorded form of a step's error, from which a replay throws one of the same class.
 
 import { isDeepStrictEqual } from "node:util";
-import { failures, PauseError, StepError } from "./errors.js";
+import { failures, NoEffectError, PauseError, StepError } from "./errors.js";
 import type { Result } from "./protocol.js";
 import type { Run } from "./run.js";
 
@@ -19,13 +19,18 @@ interface Recorded {
   properties: { key: string; isSymbol?: true; enumerable: boolean; value?: unknown; error?: Recorded; numbers?: Fields }[];
 }
 
+/** By error of a step: the changes that were recorded with it. */
+export const changesBefore = new WeakMap<object, unknown>();
+
 /** Returns the text to append to a failure's message. */
-export function recordError(error: unknown): string {
+export function recordError(thrown: unknown, changes: object | undefined): string {
+  let error: Recorded | undefined;
   try {
-    return error && typeof error === "object" ? SEPARATOR + JSON.stringify(recordOf(error as Fields, 0)) : "";
+    if (thrown && typeof thrown === "object" && thrown.constructor !== NoEffectError) error = recordOf(thrown as Fields, 0);
   } catch {
-    return "";
+    // One of its getters has thrown, so it becomes a plain StepError.
   }
+  return error || changes ? SEPARATOR + JSON.stringify({ error, changes }) : "";
 }
 
 /** Returns the error of a failed step, with the recorded class if there is one. `original` is what the step threw, unless this is a replay. */
@@ -34,7 +39,9 @@ export function restoreError(run: Run, result: Result, original?: unknown): Step
   const plain = new StepError(at < 0 ? result : { ...result, text: result.text.slice(0, at) });
   if (at < 0) return plain;
   try {
-    const error = errorOf(run, JSON.parse(result.text.slice(at + SEPARATOR.length)), original as Fields | undefined);
+    const recorded = JSON.parse(result.text.slice(at + SEPARATOR.length));
+    const error = recorded.error ? errorOf(run, recorded.error, original as Fields | undefined) : plain;
+    changesBefore.set(error, recorded.changes);
     Object.defineProperty(error, "result", { value: plain.result }).message = plain.message;
     failures.add(error);
     return error as StepError;

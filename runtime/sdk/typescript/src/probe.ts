@@ -50,6 +50,8 @@ export class RehearsedRun extends Run {
   }
 
   override async noteResult(result: unknown): Promise<void> {
+    // The handler may have swallowed the error of a request that diverged.
+    this.signal.throwIfAborted();
     await super.noteResult(result);
     writeLog({ result, memory: memoryOf(this.#functions) });
     await this.#die();

@@ -18,6 +18,8 @@ export interface OpenStep {
   hasInnerRequests?: boolean;
   /** Its result, once it has one. */
   result?: Result;
+  /** Recorded with its failure: what a tool has changed before it threw. */
+  changes?: object;
   /** True once its function has returned. A callback that outlives it is not within it. */
   hasReturned?: boolean;
 }

@@ -34,8 +34,7 @@ export async function runStep<A>(run: Run, step: object, fn: (args: A, id: strin
       // An inner step that had no effect says nothing about this one.
       const unknown = !(error instanceof NoEffectError) || error instanceof StepError;
       // The error of a write with an unknown outcome is never replayed: a person or a repeat supplies its result.
-      const hasClass = unknown ? isRead : (error as Error).constructor !== NoEffectError;
-      outcome = { ok: false, text: messageOf(error) + (hasClass ? recordError(error) : ""), unknown };
+      outcome = { ok: false, text: messageOf(error) + (isRead || !unknown ? recordError(error, open.changes) : ""), unknown };
     }
     open.hasReturned = true;
     const recorded = await run.done(open, outcome).catch((error) => {

@@ -134,8 +134,9 @@ function compare(first: Entry[], replay: Entry[], ignore: string[]): string[] {
     return lost.length > 0 ? `${named(entry)} changes \`${lost.join("`, `")}\`, which a crash loses; ${REMEDY}` : [];
   });
   if (faults.length > 0 && causes.length === 0) {
-    const suspects = [...new Set(steps.filter(({ line }) => line).map(named))].join(", ");
-    if (suspects) causes.push(`a replay does not run ${suspects}; if one of them writes to a UI stream, pass that to \`wrap\` as \`writer\``);
+    const [skipped, repeated] = [steps.filter(({ line }) => line), first.filter(({ effect }) => effect === "memory")].map((entries) => [...new Set(entries.map(named))].join(", "));
+    if (skipped) causes.push(`a replay does not run ${skipped}; if a tool writes to a UI stream, pass that to \`wrap\` as \`writer\``);
+    if (repeated) causes.push(`a replay runs ${repeated} again; a \`memory\` tool must return the same result, and write nothing`);
     causes.push("a time, a random value or a lookup that is not in a step may differ in each run");
   }
   return [...faults, ...new Set(causes)];

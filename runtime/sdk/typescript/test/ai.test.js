@@ -348,6 +348,18 @@ describe(`wrap with AI SDK ${major}`, { concurrency: 4 }, () => {
     assert.deepEqual(seen, [1, 0, 1]);
   });
 
+  it("restores what a tool has changed before it threw, and shows the model only the error", async (t) => {
+    let runs = 0;
+    const [job, seen] = await twice(t, "threw", async (task, prompt) => {
+      const context = { tried: [] };
+      const tools = { find: toolOf((_, options) => ((options.experimental_context ?? options.context).tried.push(++runs), Promise.reject(new RangeError("no order")))) };
+      const settings = { ...settingsFor(world.mock.url), tools, experimental_context: context, toolsContext: { find: context } };
+      return [(await generateText({ ...wrap(task, settings, { effects: { find: "read" } }), prompt })).text, context.tried];
+    });
+    await resultOf(job, "threw");
+    assert.deepEqual(seen, Array(2).fill([major < 7 ? "no order" : "RangeError: no order", [1]]));
+  });
+
   for (const method of ["write", "merge"]) {
     it(`repeats what a tool has written to a UI stream, and pauses if it cannot: ${method}`, async (t) => {
       let runs = 0;

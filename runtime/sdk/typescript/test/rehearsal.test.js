@@ -40,6 +40,11 @@ describe("rehearse", { concurrency: 2 }, () => {
     });
   }
 
+  it("rejects an unknown role, and a worker that never ends", async () => {
+    await assert.rejects(rehearse(script, "goal", { role: "shp" }), /the worker has the roles shop/);
+    await assert.rejects(rehearse([process.execPath, "--eval", "setInterval(() => {}, 1000)"], "goal", { timeoutSeconds: 0.2 }), /has not ended its job after 0.2 s/);
+  });
+
   it("is a command, and needs the provider only once", async (t) => {
     const config = join(directory(t), "anthill.toml");
     writeFileSync(config, `models.providers.mock = { kind = "openai", base_url = "${mock.url}/v1" }\nmodels.prices."mock/*" = { usd_per_million_in = 1.0, usd_per_million_out = 1.0 }`);

@@ -122,7 +122,7 @@ export function interceptRequests(): void {
 export function recordedModel(tools: Tools, given: ai.LanguageModel = "task"): Model {
   const own = typeof given === "string" ? (globalThis.AI_SDK_DEFAULT_PROVIDER?.languageModel(given) ?? given) : given;
   // A mock from `ai/test` needs no provider. Middleware around one keeps only its provider's name.
-  if (typeof own !== "string" && ("doGenerateCalls" in own || own.provider === "mock-provider")) return own as Model;
+  if (typeof own !== "string" && ("doGenerateCalls" in own || /^mock(-provider)?$/.test(own.provider))) return own as Model;
   // This host never gets a request, and tells the daemon which provider was meant.
   const baseURL = `http://${typeof own === "string" ? "" : own.provider.split(/[^\w-]/)[0] + "."}anthill.invalid/v1`;
   // Under this name, `providerOptions.openai` is translated or rejected by the daemon instead of being dropped.

@@ -3,6 +3,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { asSchema, type Tool, type ToolSet } from "ai";
 import { NoEffectError, PauseError, PermanentError } from "../errors.js";
+import { changesBefore } from "../exceptions.js";
 import type { ToolEffect } from "../protocol.js";
 import { scope, type OpenStep, type Run } from "../run.js";
 import { UNRECORDED } from "../step.js";
@@ -25,6 +26,9 @@ const CONTEXT = "anthill/context";
 const ADMITTED = "anthill/admitted";
 /** The members of a tool that recording replaces. */
 const MEMBERS = ["execute", "needsApproval", "toModelOutput"] as const;
+
+/** A tool's value with its changes. */
+type Envelope = { [CONTEXT]: Changes; at: number; parts?: unknown[]; value?: unknown };
 
 /** The options of `execute` in AI SDK 6 and 7. */
 interface CallOptions {
@@ -252,34 +256,45 @@ export class Tools {
     return invoke(outcome?.[ADMITTED] ?? JSON.parse(JSON.stringify(requested)));
   }
 
-  /** Runs a tool's step, and records what it changes in its context and writes to the UI stream. */
+  /** Runs a tool's step, and records what it changes in its context and writes to the UI stream, also if it throws. */
   async #step(name: string, context: unknown, take: Take, invoke: Invoke): Promise<unknown> {
     let hasRun = false;
     const outcome = await take(async (args) => {
       hasRun = true;
-      const parts: unknown[] = [];
-      this.#written.set(this.run.steps.at(-1)!, parts);
-      const changesSince = watch(context);
-      const value = await invoke(args);
-      const changes = changesSince();
-      this.#time = Math.max(this.#time + 1, 1000 * Date.now());
-      return Object.keys(changes).length > 0 || parts.length > 0 || isEnvelope(value) ? { [CONTEXT]: changes, at: this.#time, parts, value } : value;
+      const [step, changesSince, parts] = [this.run.steps.at(-1)!, watch(context), [] as unknown[]];
+      this.#written.set(step, parts);
+      const value = await invoke(args).finally(() => {
+        const changes = changesSince();
+        this.#time = Math.max(this.#time + 1, 1000 * Date.now());
+        if (Object.keys(changes).length > 0 || parts.length > 0) step.changes = { [CONTEXT]: changes, at: this.#time, parts };
+      });
+      return step.changes || isEnvelope(value) ? { [CONTEXT]: {}, at: this.#time, ...step.changes, value } : value;
+    }).catch((error) => {
+      const changes = changesBefore.get(error);
+      if (isEnvelope(changes)) this.#apply(name, context, changes, hasRun);
+      throw error;
     });
     if (!hasRun && (context || this.#writer) && typeof outcome === "string" && outcome.startsWith(UNRECORDED)) this.run.unrestored.push(`the changes that \`${name}\` has made`);
     if (!hasRun && Object.hasOwn(Object(outcome), ADMITTED)) throw (this.run.closed ??= new PauseError(`\`${name}\` was recorded with the effect \`memory\`; restore that and resume the job`));
     if (!isEnvelope(outcome)) return outcome;
-    for (const part of hasRun ? [] : (outcome.parts ?? [])) {
-      if (part && this.#writer) this.#writer.write(part as never);
-      else this.run.unrestored.push(`what \`${name}\` has sent to the UI stream`);
-    }
+    this.#apply(name, context, outcome, hasRun);
+    return outcome.value ?? null;
+  }
+
+  /** Repeats a tool's recorded changes, unless it has just made them. */
+  #apply(name: string, context: unknown, { [CONTEXT]: changes, at, parts = [] }: Envelope, hasRun: boolean): void {
     // Parallel tools are replayed in any order, and an earlier value of a field must not replace a later one.
     const times = this.#times.get(Object(context)) ?? new Map<string, number>();
     this.#times.set(Object(context), times);
-    const newer = Object.entries(outcome[CONTEXT]).filter(([field]) => (times.get(field) ?? 0) <= outcome.at);
-    for (const [field] of newer) times.set(field, outcome.at);
-    this.#time = Math.max(this.#time, outcome.at);
-    if (!hasRun) this.run.unrestored.push(...restore(context, Object.fromEntries(newer)).map((field) => `\`${field}\`, which \`${name}\` has set in its context,`));
-    return outcome.value ?? null;
+    const newer = Object.entries(changes).filter(([field]) => (times.get(field) ?? 0) <= at);
+    for (const [field] of newer) times.set(field, at);
+    this.#time = Math.max(this.#time, at);
+    if (hasRun) return;
+    this.run.unrestored.push(...restore(context, Object.fromEntries(newer)).map((field) => `\`${field}\`, which \`${name}\` has set in its context,`));
+    for (const part of parts) {
+      if (part && this.#writer) this.#writer.write(part as never);
+      else this.run.unrestored.push(`what \`${name}\` has sent to the UI stream`);
+    }
   }
 }
 
@@ -293,6 +308,6 @@ function argsOf(input: unknown): Args {
   return typeof input === "object" && input !== null && !Array.isArray(input) ? (input as Args) : { input };
 }
 
-function isEnvelope(value: unknown): value is { [CONTEXT]: Changes; at: number; parts?: unknown[]; value?: unknown } {
+function isEnvelope(value: unknown): value is Envelope {
   return typeof value === "object" && value !== null && CONTEXT in value;
 }
