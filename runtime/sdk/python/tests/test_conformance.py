@@ -135,6 +135,7 @@ class TestConformance(DurableEngineSuite):
     @pytest.fixture
     def engine(self, client, run, world, monkeypatch):
         monkeypatch.setenv("PYDANTIC_AI_REQUIRE_CONFORMANCE_EXTRAS", "1")
+        monkeypatch.setattr("anthill._frameworks.pydantic_ai.is_test_model", lambda *_: False)
         yield (engine := Engine(client, run, world))
         for attempts in engine.jobs:
             client.cancel(attempts.job)

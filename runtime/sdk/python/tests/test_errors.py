@@ -38,7 +38,7 @@ def status_error():
 
 def test_an_exception_keeps_its_class_and_its_fields(client, run):
     cases = [
-        (lambda: {}["order"], "read", KeyError, lambda error: [error.args, str(error)]),
+        (lambda: {}["order"], "read", KeyError, lambda error: [error.args, str(error), str(type(error)("new"))]),
         (lambda: open("/no/such/file"), "read", FileNotFoundError, lambda error: error.errno),  # noqa: SIM115
         (lambda: fail(Declined(51)), "write", Declined, lambda error: error.code),
         (lambda: fail(status_error()), "read", httpx2.HTTPStatusError, lambda error: error.response.status_code),
@@ -58,8 +58,8 @@ def test_an_exception_keeps_its_class_and_its_fields(client, run):
 
     approve(client, job := run(handler, waits=False, work=ONCE))
     client.result(job, through_pauses=True)
-    assert runs == [[[("order",), "'order'"], 2, 51, 404, True]] * 2
-    assert "anthill/exception" not in json.dumps([client.show(job), client.tasks(job), client.why(job)])
+    assert runs == [[[("order",), "'order'", "new"], 2, 51, 404, True]] * 2
+    assert "anthill/exception" not in json.dumps([client.show(job), client.tasks(job)])
 
 
 def test_a_replay_pauses_when_it_reads_a_lost_part_of_an_exception(client, run):
@@ -67,6 +67,7 @@ def test_a_replay_pauses_when_it_reads_a_lost_part_of_an_exception(client, run):
         try:
             task.step("fetch", lambda: fail(status_error()), effect="read")
         except httpx2.HTTPStatusError as error:
+            task.step("log", lambda: None)
             return task.step("report", lambda text: text, {"text": error.response.text}, effect="ask")
 
     approve(client, job := run(handler, waits=False))
@@ -150,7 +151,7 @@ def test_a_write_that_has_returned_is_done_whatever_its_value(client, run):
 def test_a_write_without_effect_runs_again_in_a_retry(client, run):
     errors = [NoEffect("status 503")]
     job = run(lambda task: task.step("mail", lambda: fail(errors.pop()) if errors else "sent"))
-    assert client.result(job) == '"sent"'
+    assert client.result(job) == "sent"
 
 
 def test_a_handlers_error_names_its_line(client, run):

@@ -1,5 +1,8 @@
 """Which model answers: a fallback during an outage, a test model, or that of a plain client."""
 
+import json
+
+import httpx2
 import openai
 import pydantic_ai
 import pytest
@@ -22,12 +25,12 @@ OWN_MODELS = {"model": None, "work": {"attempts_max": 1}}
 
 @pytest.fixture
 def marks(monkeypatch):
-    """Whether each model call has said that it has a fallback."""
-    marks = []
+    """Whether the model call for each prompt has said that it has a fallback."""
+    marks = {}
     for name in "call_model", "acall_model":
 
         def call(run, route, body, headers, original=getattr(Run, name)):  # noqa: B008
-            marks.append(headers.get("anthill-fallback") == "true")
+            marks[json.loads(body)["messages"][0]["content"]] = headers.get("anthill-fallback") == "true"
             return original(run, route, body, headers)
 
         monkeypatch.setattr(Run, name, call)
@@ -89,7 +92,7 @@ def test_a_model_call_is_marked_only_if_a_fallback_would_follow_it(client, marks
         pydantic_ai.Agent(FallbackModel(model, model, fallback_on=(KeyError,))).run_sync("not caught either")
 
     client.result(run(handler, **OWN_MODELS))
-    assert marks == [True] + [False] * 5
+    assert list(marks.values()) == [True] + [False] * 5
 
 
 def test_a_test_model_stays_offline(client, run, world):
@@ -101,13 +104,21 @@ def test_a_test_model_stays_offline(client, run, world):
     assert world.log == []
 
 
-def test_a_plain_client_is_recorded(client, run, world):
-    official = openai.OpenAI(base_url=f"{world.url}/own", api_key="own")
+class Anthropic(httpx2.Client):
+    """Stands in for that client, which is not installed."""
 
+
+@pytest.mark.parametrize("kind", ["openai", "anthropic"])
+def test_a_plain_client_is_recorded(kind, client, run, world):
     def handler(task, prompt) -> str:
-        reply = task.wrap(official).chat.completions.create(model="own", messages=task.messages)
+        request = {"model": "own", "messages": task.messages, "max_tokens": 500}
+        if kind == "openai":
+            official = task.wrap(openai.OpenAI(base_url=f"{world.url}/own", api_key="own"))
+            text = official.chat.completions.create(**request).choices[0].message.content
+        else:
+            text = task.wrap(Anthropic()).post(f"{world.url}/own/messages", json=request).json()["content"][0]["text"]
         task.step("restart", lambda: None, effect="ask")
-        return reply.choices[0].message.content
+        return text
 
     approve(client, job := run(handler, waits=False))
     assert (client.result(job, through_pauses=True), world.points("order")) == ("echo order", ["model0"])

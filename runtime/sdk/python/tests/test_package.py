@@ -1,5 +1,6 @@
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -55,12 +56,28 @@ def test_the_first_examples_of_the_readme(client, fork, capsys):
     assert capsys.readouterr().out.endswith("page 1 | refunded 10 | page 2\n")
 
 
+def run_guide(new_worker, shop):
+    server, key = new_worker.args
+    os.environ.update(ANTHILL_SERVER=server, ANTHILL_KEY=key)
+    exec(FIRST, {})
+
+
 @pytest.mark.parametrize("handler", [None, *HANDLERS], ids=["pydantic-ai", "openai-agents", "langchain", "client"])
 def test_the_examples_of_the_workers_guide(handler, anthill_daemon, capsys, world):
     world.script = lambda order: [[("order_status", {"order": 1002})]]
     start = FIRST[: FIRST.index("@worker.role")] + handler if handler else FIRST.removesuffix("worker.run()\n")
     exec(start + ONE_PROCESS.replace("budget=", 'model="mock/model", budget='), {})
     assert "shipped" in capsys.readouterr().out
+
+
+def test_the_commands_of_the_workers_guide(anthill_daemon, client, fork, world):
+    world.script = lambda order: [[("order_status", {"order": 1002})]]
+    fork(run_guide)
+    until(lambda: "support" in str(client._get("/bundles")))
+    command = shlex.split(re.search(r"^anthill (run .*)", GUIDE, re.MULTILINE)[1])
+    place = {"cwd": anthill_daemon.directory, "env": {}, "timeout": 120}
+    subprocess.run([os.environ["ANTHILL_BIN"], *command, "--model=mock/model"], check=True, **place)
+    assert (anthill_daemon.directory / "anthill-out/support/support.md").read_text().strip() == "shipped"
 
 
 def test_the_rehearsal_of_the_workers_guide(anthill_config, monkeypatch, tmp_path, world):

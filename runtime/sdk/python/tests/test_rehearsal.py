@@ -58,7 +58,7 @@ def test_a_rehearsal_calls_models_and_writes_once(options, world):
     ("goal", "message"),
     [
         ("memory", r'(?s)result differs.*"tea".*`add` \(worker.py:8\) changes `cart`.*`memory`'),
-        ("result", r"(?s)result differs.*- 0\.\d+.*\+ 0\.\d+"),
+        ("result", r"(?s)result differs.*- 0\.\d+.*\+ 0\.\d+.*may skip `add` \(worker.py:8\), `send`"),
         ("request", r"(?s)replay stopped.*a model call, at worker.py:17"),
         ("error", r"first run did not end.*KeyError.*worker.py:20"),
         ("ask", "needs approval"),
@@ -68,6 +68,20 @@ def test_a_rehearsal_names_the_fault(goal, message, options, world):
     with pytest.raises(RehearsalFailed, match=message):
         rehearse("worker.py", goal, **options)
     assert len(world.log) == 1
+
+
+def test_a_rehearsal_names_the_line_that_awaits_a_request(options):
+    handler = "@worker.role('later')\nasync def later(task):\n    await task.ask(str(random.random()))\n"
+    Path("worker.py").write_text(f"{WORKER}{handler}worker.run()")
+    with pytest.raises(RehearsalFailed, match=r"a model call, at worker\.py:23"):
+        rehearse("worker.py", "any", role="later", **options)
+
+
+def test_a_rehearsal_can_ignore_a_variable(options):
+    Path("worker.py").write_text(f"{WORKER.replace('[reply, cart,', '[reply,')}\nworker.run()")
+    with pytest.raises(RehearsalFailed, match="changes `cart`"):
+        rehearse("worker.py", "memory", role="shop", **options)
+    rehearse("worker.py", "memory", ignore=["cart"], at=[], **options)
 
 
 def test_the_command_rehearses_a_script_that_runs_its_own_job(anthill_config):

@@ -62,6 +62,30 @@ def test_a_memory_tool_runs_again(framework, replayed, world):
     assert (replayed(handler), len(world.log)) == (["saved", ["late"]], 2)
 
 
+class TestAMemoryToolUnderARule:
+    @pytest.fixture
+    def anthill_config(self, anthill_config, tmp_path):
+        (file := tmp_path / "policy.toml").write_text('rules = [{ name = "a", tools = ["book"], decision = "ask" }]')
+        return f'{anthill_config}policy.file = "{file}"'
+
+    def test_it_runs_with_the_approved_arguments_in_each_replay(self, client, run, world):
+        rooms = []
+
+        def book(room: int) -> str:
+            rooms.append(room)
+            return "booked"
+
+        async def handler(task):
+            await task.wrap(PydanticAI.agent(world.url, [book]), effects={"book": "memory"}).run("order")
+            await task.step("restart", lambda: None, effect="ask")
+
+        world.script = lambda _: [[("book", {"room": 1})]]
+        approve(client, job := run(handler, waits=False), arguments={"room": 2})
+        approve(client, job)
+        client.result(job, through_pauses=True)
+        assert rooms == [2, 2]
+
+
 def test_a_built_in_memory_tool_is_no_write(client, replay, world):
     async def handler(task):
         agent = task.wrap(LangChain.agent(world.url, [], middleware=[TodoListMiddleware()]))

@@ -84,7 +84,11 @@ def _instance(kind: type) -> StepFailed:
 
 @functools.lru_cache(256)
 def _with_step_failed(kind: type) -> type[StepFailed]:
-    members = {"_is_restored": True, "__str__": lambda error: error._message, "__module__": __name__}
+    def message(error: Exception) -> Any:
+        # Code may make another instance of this class, with `type(error)(...)` or `copy`.
+        return vars(error).get("_message") or Exception.__str__(error)
+
+    members = {"_is_restored": True, "__str__": message, "__module__": __name__, "text": "", "unknown": False}
     bases = (kind,) if issubclass(kind, StepFailed) else (StepFailed,) if kind is Exception else (kind, StepFailed)
     return type(kind.__name__, bases, members)
 

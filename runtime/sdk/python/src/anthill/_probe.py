@@ -1,5 +1,6 @@
 """The worker's side of a rehearsal: it logs what a run does, and kills its own process."""
 
+import asyncio
 import contextlib
 import dataclasses
 import enum
@@ -47,7 +48,7 @@ class RehearsedRun(Run):
         if open_steps():
             yield
             return
-        write_log(request=f"the step `{step.name}`", line=_caller())
+        write_log(request=f"the step `{step.name}`", line=_caller(self._latest.transport.loop))
         before = _memory()
         yield
         changed = [name for name, digest in _memory().items() if before.get(name, digest) != digest]
@@ -67,7 +68,7 @@ class RehearsedRun(Run):
 
     @contextlib.contextmanager
     def _model_call(self) -> Iterator[None]:
-        write_log(request="a model call", line=_caller())
+        write_log(request="a model call", line=_caller(self._latest.transport.loop))
         with super()._model_call():
             yield
 
@@ -79,8 +80,18 @@ class RehearsedRun(Run):
         os.kill(os.getpid(), getattr(signal, "SIGKILL", signal.SIGTERM))
 
 
-def _caller() -> str | None:
-    return location(traceback.walk_stack(sys._getframe()))
+def _caller(loop: asyncio.AbstractEventLoop | None) -> str | None:
+    """Returns the application's line that has called, or else one that awaits the framework's own asyncio task."""
+    if (line := location(traceback.walk_stack(sys._getframe()))) or not loop:
+        return line
+    lines = {location(reversed(list(_awaiting(each.get_coro())))) for each in asyncio.all_tasks(loop)}
+    return " or ".join(sorted(filter(None, lines)))
+
+
+def _awaiting(coroutine: Any) -> Iterator[tuple[types.FrameType, int]]:
+    while frame := getattr(coroutine, "cr_frame", None):
+        yield frame, frame.f_lineno
+        coroutine = coroutine.cr_await
 
 
 def _functions() -> Iterator[types.FunctionType]:

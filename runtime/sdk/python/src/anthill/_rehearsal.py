@@ -184,6 +184,22 @@ def _compare(first: list[Entry], replay: list[Entry], ignore: Collection[str]) -
         for entry in first:
             if entry.get("effect", "read") != "read" and (entry["step"], entry["args"]) not in writes:
                 faults.append(f"- it does not ask for the write `{entry['step']}` again")
+    if losses := _lost_memory(first, replay, ignore):
+        return faults + losses
+    # The change may be inside a library's object.
+    skipped = ", ".join({_named(entry): None for entry in first if entry.get("step") and entry["line"]})
+    if faults and skipped:
+        faults.append(f"- a replay may skip {skipped}; if one changes memory, {_REMEDY}")
+    return faults
+
+
+def _named(step: Entry) -> str:
+    return f"`{step['step']}`" + (f" ({step['line']})" if step["line"] else "")
+
+
+def _lost_memory(first: list[Entry], replay: list[Entry], ignore: Collection[str]) -> list[str]:
+    faults = []
+    old, new = _last(first, "result"), _last(replay, "result")
     for entry in {each["step"]: each for each in first if each.get("changed")}.values():
         changed = {name for each in first if each.get("step") == entry["step"] for name in each["changed"]}
         # If the replay did not end, a change is restored if the replayed step made it too.
@@ -191,8 +207,7 @@ def _compare(first: list[Entry], replay: list[Entry], ignore: Collection[str]) -
         if new:
             restored = {name for name in changed if old["memory"].get(name) == new["memory"].get(name)}
         if lost := sorted(changed - restored - set(ignore)):
-            where = f" ({entry['line']})" if entry["line"] else ""
-            faults.append(f"- `{entry['step']}`{where} changes `{'`, `'.join(lost)}`, which a crash loses; {_REMEDY}")
+            faults.append(f"- {_named(entry)} changes `{'`, `'.join(lost)}`, which a crash loses; {_REMEDY}")
     return faults
 
 

@@ -95,7 +95,7 @@ class Step:
                 try:
                     answer = self.owner.send({"done": done}, step)
                 except AnthillError as error:
-                    answer = self.owner.send({"done": self._rejected(done, error)}, step)
+                    answer, cause = self.owner.send({"done": self._rejected(done, error)}, step), error
                 if _repeats_requests(step, answer):
                     self._restart()
                 answer = answer or self.owner.send(self._intent())
@@ -116,7 +116,7 @@ class Step:
                 try:
                     answer = await self.owner.asend({"done": done}, step)
                 except AnthillError as error:
-                    answer = await self.owner.asend({"done": self._rejected(done, error)}, step)
+                    answer, cause = await self.owner.asend({"done": self._rejected(done, error)}, step), error
                 if _repeats_requests(step, answer):
                     await self.owner.in_thread(self._restart)
                 answer = answer or await self.owner.asend(self._intent())
@@ -145,6 +145,8 @@ class Step:
         try:
             return {"ok": True, "text": to_json(value)}
         except (TypeError, ValueError, RecursionError) as error:
+            if self.effect == "read":
+                raise
             return self._rejected({"ok": True}, error)
 
     def _rejected(self, done: Args, error: Exception) -> Args:

@@ -64,7 +64,7 @@ class _BaseTask:
         """Makes the model calls and tool calls of every agent that this task runs from now on steps.
 
         Returns a stand-in for `agent`, which belongs to this task also in a thread that the task has not started.
-        `agent` may also be a plain OpenAI or Anthropic client.
+        `agent` may also be a plain OpenAI or Anthropic client, which is returned as it is.
 
         `effects` maps tool names to `read`, `memory`, `idempotent`, `write` or `ask`. Any other tool is a write.
         With `strict`, an agent that this process runs outside any task fails while this task runs.

@@ -24,12 +24,14 @@ _EXTRAS = {
 }
 # A module that only that framework has. A project may have an `agents` package of its own.
 _MARKERS = {"pydantic_ai.agent": "pydantic-ai", "agents.run_context": "openai-agents", "langgraph.pregel": "langchain"}
+# The clients whose requests the transport sees. Those for Bedrock and Vertex have other routes.
+_CLIENTS = {"OpenAI", "AsyncOpenAI", "Anthropic", "AsyncAnthropic"}
 
 
 def wrap(run: Run, agent: object, effects: Mapping[str, ToolEffect], strict: bool) -> Any:
     packages = [base.__module__.partition(".")[0] for base in type(agent).__mro__]
     extra = next((_EXTRAS[package] for package in reversed(packages) if package in _EXTRAS), None)
-    if extra is None and not {"openai", "anthropic"} & set(packages):
+    if extra is None and _CLIENTS.isdisjoint(base.__name__ for base in type(agent).__mro__):
         raise PermanentError(
             f"cannot wrap a {type(agent).__name__}; pass an agent of pydantic-ai, openai-agents or LangChain, a "
             "LangGraph graph or an OpenAI or Anthropic client, or use `task.ask` and `task.step`"
