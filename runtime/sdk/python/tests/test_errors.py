@@ -4,13 +4,17 @@ import dataclasses
 import datetime
 import json
 import re
+from decimal import Decimal
+from enum import Enum
+from pathlib import Path
+from uuid import UUID
 
 import agents
 import httpx2
 import pydantic
 import pytest
 from example_agents import FRAMEWORKS, LangChain, OpenAIAgents, handler_of
-from langchain_core.tools import tool
+from langchain_core.tools import ToolException, tool
 from langchain_openai import ChatOpenAI
 from langgraph.graph import MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode
@@ -59,7 +63,12 @@ def test_an_exception_keeps_its_class_and_its_fields(client, run):
     approve(client, job := run(handler, waits=False, work=ONCE))
     client.result(job, through_pauses=True)
     assert runs == [[[("order",), "'order'", "new"], 2, 51, 404, True]] * 2
-    assert "anthill/exception" not in json.dumps([client.show(job), client.tasks(job)])
+
+
+def test_a_job_shows_an_exception_without_its_record(client, run):
+    client.wait(job := run(lambda task: task.step("lookup", lambda: {}["order"], effect="read"), work=ONCE))
+    shown = json.dumps([client.show(job), client.why(job)])
+    assert "KeyError" in shown and "anthill/exception" not in shown
 
 
 def test_a_replay_pauses_when_it_reads_a_lost_part_of_an_exception(client, run):
@@ -124,25 +133,28 @@ def test_code_that_calls_a_tool_gets_its_plain_value_or_an_exception(client, run
 def test_a_write_is_in_doubt_below_a_tool_nodes_error_handling(client, run, world):
     def refund(amount: int) -> str:
         """Refunds."""
-        raise TimeoutError
+        raise TimeoutError if amount else ToolException("nothing to refund")
 
     model = ChatOpenAI(model="own", base_url=f"{world.url}/own", api_key="own").bind_tools([refund])
     graph = StateGraph(MessagesState).add_node("think", lambda state: {"messages": [model.invoke(state["messages"])]})
     graph.add_node("tools", ToolNode([refund], handle_tool_errors=True)).add_edge("think", "tools")
     handler = handler_of(LangChain, graph.set_entry_point("think").compile())
-    world.script = lambda order: [[("refund", {"amount": 3 if order == "valid" else "much"})]]
+    world.script = lambda order: [[("refund", {"amount": {"valid": 3, "invalid": "much", "none": 0}[order]})]]
     assert "amount" in client.result(run(handler, "invalid"))
+    assert "nothing to refund" in client.result(run(handler, "none"))
     job = run(handler, "valid")
     assert [call["job_id"] for call in until(lambda: in_doubt(client))] == [job]
 
 
 def test_a_write_that_has_returned_is_done_whatever_its_value(client, run):
     def handler(task):
-        row = task.step("insert", lambda: {"at": datetime.date(2026, 1, 2)})
+        row = task.step(
+            "insert", lambda: [datetime.date(2026, 1, 2), Decimal("1.5"), UUID(int=0), Path("a"), Enum("E", "A").A]
+        )
         connection = task.step("connect", object)
         return connection.host if task.goal == "use" else row
 
-    assert json.loads(client.result(run(handler))) == {"at": "2026-01-02"}
+    assert json.loads(client.result(run(handler))) == ["2026-01-02", "1.5", str(UUID(int=0)), "a", 1]
     with pytest.raises(JobError, match="used the value of a step that has none"):
         client.result(run(handler, "use"))
     assert in_doubt(client) == []

@@ -6,7 +6,9 @@ import httpx2
 import openai
 import pydantic_ai
 import pytest
-from example_agents import LangChain, PydanticAI, handler_of
+from agents import Agent
+from agents.testing import ScriptedModel, assistant_message
+from example_agents import LangChain, OpenAIAgents, PydanticAI, handler_of
 from langchain.agents import create_agent
 from langchain.agents.middleware import ModelFallbackMiddleware
 from langchain_core.language_models import FakeListChatModel
@@ -97,10 +99,11 @@ def test_a_model_call_is_marked_only_if_a_fallback_would_follow_it(client, marks
 
 def test_a_test_model_stays_offline(client, run, world):
     agents = {
+        OpenAIAgents: Agent("offline", model=ScriptedModel([[assistant_message("offline")]])),
         PydanticAI: pydantic_ai.Agent(OfflineModel(custom_output_text="offline")),
         LangChain: create_agent(FakeListChatModel(responses=["offline"])),
     }
-    assert [client.result(run(handler_of(*each))) for each in agents.items()] == ["offline"] * 2
+    assert [client.result(run(handler_of(*each))) for each in agents.items()] == ["offline"] * 3
     assert world.log == []
 
 

@@ -1,3 +1,4 @@
+import json
 import os
 import re
 import shlex
@@ -12,7 +13,7 @@ from mock_world import until
 from packaging.requirements import Requirement
 from packaging.version import Version
 
-from anthill import rehearse
+from anthill import Budget, JobOptions, rehearse
 
 ROOT = Path(__file__).parent.parent
 README = (ROOT / "README.md").read_text()
@@ -92,6 +93,12 @@ def test_the_rehearsal_of_the_workers_guide(anthill_config, monkeypatch, tmp_pat
 
 def test_the_projects_readme_shows_the_same_first_example():
     assert EXAMPLES[0] in (ROOT / "../../../README.md").read_text()
+
+
+def test_the_typed_options_are_the_keys_of_a_job():
+    keys = json.loads(subprocess.check_output([os.environ["ANTHILL_BIN"], "schema", "job"]))["properties"]
+    assert {"bundle", "goal", *JobOptions.__annotations__} == keys.keys()
+    assert Budget.__annotations__.keys() == keys["budget"]["default"].keys()
 
 
 def test_the_links_of_the_readme_resolve():

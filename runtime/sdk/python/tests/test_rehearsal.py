@@ -1,5 +1,6 @@
 """Rehearsals and `run_job`, which start their own daemons."""
 
+import json
 import os
 import subprocess
 import sys
@@ -29,6 +30,7 @@ def shop(task, goal):
     reply = task.ask(goal + (str(random.random()) if goal == "request" else "")).text
     task.step("add", add if goal == "memory" else lambda item: None, {"item": "tea"}, effect="read")
     task.step("send", send, {"text": reply}, effect="ask" if goal == "ask" else "write")
+    task.progress("sent")
     return [reply, cart, random.random() if goal == "result" else task.params["missing"] if goal == "error" else 1]
 """
 
@@ -60,7 +62,7 @@ def test_a_rehearsal_calls_models_and_writes_once(options, world):
         ("memory", r'(?s)result differs.*"tea".*`add` \(worker.py:8\) changes `cart`.*`memory`'),
         ("result", r"(?s)result differs.*- 0\.\d+.*\+ 0\.\d+.*may skip `add` \(worker.py:8\), `send`"),
         ("request", r"(?s)replay stopped.*a model call, at worker.py:17"),
-        ("error", r"first run did not end.*KeyError.*worker.py:20"),
+        ("error", r"first run did not end.*KeyError.*worker.py:21"),
         ("ask", "needs approval"),
     ],
 )
@@ -70,10 +72,19 @@ def test_a_rehearsal_names_the_fault(goal, message, options, world):
     assert len(world.log) == 1
 
 
-def test_a_rehearsal_names_the_line_that_awaits_a_request(options):
-    handler = "@worker.role('later')\nasync def later(task):\n    await task.ask(str(random.random()))\n"
-    Path("worker.py").write_text(f"{WORKER}{handler}worker.run()")
-    with pytest.raises(RehearsalFailed, match=r"a model call, at worker\.py:23"):
+SWALLOWING = """
+@worker.role("later")
+async def later(task):
+    try:
+        await task.ask(str(random.random()))
+    finally:
+        return 1
+"""
+
+
+def test_a_rehearsal_names_the_line_that_awaits_a_request_even_if_that_swallows_errors(options):
+    Path("worker.py").write_text(f"{WORKER}{SWALLOWING}worker.run()")
+    with pytest.raises(RehearsalFailed, match=r"a model call, at worker\.py:26"):
         rehearse("worker.py", "any", role="later", **options)
 
 
@@ -94,16 +105,19 @@ def test_the_command_rehearses_a_script_that_runs_its_own_job(anthill_config):
     assert failed.returncode == 1 and "changes `cart`" in failed.stderr
 
 
-def test_a_script_runs_its_own_job_and_continues_it_under_the_same_key(anthill_config, world):
+def test_a_script_runs_its_own_job_and_continues_it_after_a_crash(anthill_config, world):
     Path("config.toml").write_text(f'serve.listen = "off"\ntelemetry.metrics_addr = "127.0.0.1:0"{anthill_config}')
     call = "worker.run_job('shop', sys.argv[1], model='mock/model', idempotency_key=sys.argv[1])"
-    Path("script.py").write_text(f"{WORKER}\nprint(*{call}.split(), sep='')")
+    crash = "if os.getenv('CRASH'):\n    Task.progress = lambda *_: os._exit(1)"
+    Path("script.py").write_text(f"import os\nfrom anthill import Task\n{crash}\n{WORKER}\nprint({call})")
 
-    def script(goal):
-        environment = {**os.environ, "ANTHILL_CONFIG": "config.toml"}
+    def script(goal, **variables):
+        environment = {**os.environ, "ANTHILL_CONFIG": "config.toml", **variables}
+        # This also waits for the daemon, which has inherited the pipes.
         command = [sys.executable, "script.py", goal]
         return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120)
 
-    assert [script("order").stdout for _ in range(2)] == ['["echoorder",[],1]\n'] * 2
+    assert (script("order", CRASH="1").returncode, Path("sent").read_text()) == (1, "echo order")
+    assert json.loads(script("order").stdout) == ["echo order", [], 1]
     assert (Path("sent").read_text(), len(world.log)) == ("echo order", 1)
     assert "JobError" in script("error").stderr

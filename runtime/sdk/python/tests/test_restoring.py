@@ -97,6 +97,24 @@ def test_a_built_in_memory_tool_is_no_write(client, replay, world):
     assert client.show(job)["effects"]["done"] == 1
 
 
+@pytest.mark.parametrize("package", ["langgraph_swarm", "langgraph_supervisor"])
+def test_a_built_in_handoff_runs_again(package, replayed, world):
+    calls = []
+
+    def transfer() -> str:
+        """Stands in for the tool of a package that is not installed."""
+        calls.append(1)
+        return "yours"
+
+    transfer.__module__ = f"{package}.handoff"
+    world.script = lambda _: [[("transfer", {})]]
+
+    async def handler(task):
+        return [await LangChain.run(task.wrap(LangChain.agent(world.url, [transfer])), "order")]
+
+    assert (replayed(handler), calls) == (["yours"], [1, 1])
+
+
 class Files(AgentState):
     files: Annotated[list[str], operator.add]
 

@@ -5,6 +5,7 @@ import json
 import os
 import shutil
 import subprocess
+import sys
 import tempfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -15,6 +16,9 @@ from ._http import UNREACHABLE
 
 #: The configuration of a daemon that takes no fixed port.
 PRIVATE_CONFIG = 'serve.listen = "off"\ntelemetry.metrics_addr = "127.0.0.1:0"\n'
+_DRAIN_SECONDS_MAX = 5
+# Kills the daemon if this process dies, which closes the guard's standard input. A drain would block the next run.
+_GUARD = [sys.executable, "-IS", "-c", "import os, sys; sys.stdin.read(); os.kill(int(sys.argv[1]), 9)"]
 
 
 def program() -> str:
@@ -32,14 +36,22 @@ def daemon(data: Path, config: str | None, environment: Mapping[str, str]) -> It
             (file := Path(directory, "anthill.toml")).write_text(config, "utf-8")
             command += ["--config", str(file)]
         # In a session of its own, it outlives a Ctrl-C until the worker has drained.
-        with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, start_new_session=True) as process:
+        with (
+            subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, start_new_session=True) as process,
+            subprocess.Popen([*_GUARD, str(process.pid)], stdin=subprocess.PIPE, start_new_session=True) as guard,
+        ):
             try:
                 assert process.stdout
                 if "ready" not in json.loads((line := process.stdout.readline()) or "{}"):
                     raise RuntimeError(f"the daemon did not start: {line.decode()}")
                 yield
             finally:
+                guard.kill()
                 process.terminate()
+                # After an interrupt, the drain would wait for a lease that nobody uses.
+                with contextlib.suppress(subprocess.TimeoutExpired):
+                    process.wait(_DRAIN_SECONDS_MAX)
+                process.kill()
 
 
 def daemon_if_needed(server: str, is_default: bool) -> contextlib.AbstractContextManager[None]:

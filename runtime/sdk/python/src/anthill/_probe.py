@@ -58,6 +58,8 @@ class RehearsedRun(Run):
             self._die()
 
     def note_result(self, work: Any) -> None:
+        # The handler may have caught the end of its lease.
+        self.attached()
         write_log(result=work, memory=_memory())
         self._die()
 
