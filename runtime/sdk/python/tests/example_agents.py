@@ -20,7 +20,9 @@ from pydantic_ai.providers.openai import OpenAIProvider
 class ForeignChatModel(SimpleChatModel):
     """A LangChain model whose provider has a protocol of its own."""
 
-    _llm_type: str = "foreign"
+    @property
+    def _llm_type(self):
+        return "foreign"
 
     def _call(self, *_, **__):
         return "unrecorded"
