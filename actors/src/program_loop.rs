@@ -276,13 +276,12 @@ impl ProgramLoop {
         let mut repeats = self.repeats.clone();
         for request in calls {
             let count = counts.entry(*request).or_default();
-            match self.by_request.get(request).and_then(|steps| steps.get(*count)) {
-                Some(seq) => seen.push(*seq),
+            if let Some(seq) = self.by_request.get(request).and_then(|steps| steps.get(*count)) {
+                seen.push(*seq);
+            } else {
                 // The program has seen this failure, so a later identical request does not replace it.
-                None => {
-                    let place = repeats.iter().position(|repeat| repeat == request)?;
-                    repeats.swap_remove(place);
-                }
+                let place = repeats.iter().position(|repeat| repeat == request)?;
+                repeats.swap_remove(place);
             }
             *count += 1;
         }

@@ -359,7 +359,8 @@ impl Node {
         let choices = choices.into_iter().map(|choice| JobEvent::ChoiceMade {
             choice: Box::new(choice),
         });
-        let initial_events = Vec::from_iter(origin.into_iter().chain(choices).chain(version.to_event()));
+        let initial_events = origin.into_iter().chain(choices).chain(version.to_event());
+        let initial_events: Vec<JobEvent> = initial_events.collect();
         let files = spec.bundle.as_ref().map_or_else(Vec::new, |_| bundle.blobs());
         let blobs = [files, copy, table].concat();
         if start == JobStart::Later {
