@@ -220,6 +220,13 @@ pub fn load_or_build(path: Option<&Path>, flags: JobFlags) -> Result<JobSpec, Us
         Some(path) if !path.exists() && bundles::daemon_bundle(path).is_some() => {
             return daemon_role_job(path, flags);
         }
+        Some(path) if !path.exists() && flags.goal.is_some() && path.to_str().is_some_and(is_name) => {
+            let message = format!(
+                "`{}` is neither a file nor a role of a running daemon: start its worker, or see `anthill bundle list`",
+                path.display()
+            );
+            return Err(UserError::new(&codes::SPEC_MISSING, message));
+        }
         Some(path) => return load(path, flags),
         None if flags.rows.rows.is_some() => {
             return Err(UserError::new(

@@ -276,5 +276,7 @@ fn a_job_file_or_the_command_can_name_a_declared_role() {
         worker.lease(NONE).say(&finish());
         running.end().ok();
         assert_eq!(place.read("anthill-out/support/support.md"), "Done.\n");
+        let misspelt = place.run(["run", "suport", "--goal", "Help.", flag]);
+        assert!(misspelt.refused(2, "AH0101").contains("start its worker"));
     }
 }
