@@ -197,7 +197,7 @@ fn shell_quote(word: &OsStr) -> String {
 
 // Former names, for backward compatibility.
 #[doc(hidden)]
-pub use self::CliInvocation as Call;
+pub use self::{CliInvocation as Call, quote_path as path};
 
 #[doc(hidden)]
 impl CliInvocation {

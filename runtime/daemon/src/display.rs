@@ -129,7 +129,10 @@ pub fn money(usd_micro: u64) -> String {
 
 // Former names, for backward compatibility.
 #[doc(hidden)]
-pub use self::{sanitize_line as name, sanitize_text as harmless};
+pub use self::{
+    count_with_noun as counted, duration as time, join_with_or as either, sanitize_line as name,
+    sanitize_text as harmless, shorten as shortened, timestamp as moment,
+};
 
 #[cfg(test)]
 mod tests;

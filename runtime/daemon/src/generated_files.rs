@@ -154,6 +154,7 @@ pub fn unreadable_record_error(data_dir: &Path, error: &io::Error) -> UserError 
 // Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{
-    exclude_from_inputs as left_out, excluded_paths as known, relative_to_current_dir as from_here,
-    resolve_links as real,
+    exclude_from_inputs as left_out, excluded_paths as known, job_config_path as config_of,
+    relative_to_current_dir as from_here, resolve_links as real, unchanged_files as written,
+    unreadable_record_error as unreadable,
 };

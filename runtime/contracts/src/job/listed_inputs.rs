@@ -119,4 +119,6 @@ const fn indicates_change(error: &SourceError) -> bool {
 
 // Former names, for backward compatibility.
 #[doc(hidden)]
-pub use self::{changed_paths as changed, ensure_unchanged as demand_unchanged};
+pub use self::{
+    changed_input_failure as changed_input, changed_paths as changed, ensure_unchanged as demand_unchanged,
+};
