@@ -67,7 +67,7 @@ def load(folder: str, name: str) -> Callable[..., Any]:
             raise TypeError(f"define the check at the top level, with `def {name}`")
         GuardReturns().generic_visit(found[-1])
     vars(module)["_anthill_verdict"] = verdict
-    exec(compile(tree, path, "exec"), vars(module))
+    exec(compile(tree, path, "exec"), vars(module))  # noqa: S102
     function: Callable[..., Any] = getattr(module, name)
     return function
 
