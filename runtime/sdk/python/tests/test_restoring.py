@@ -3,6 +3,7 @@
 import dataclasses
 import json
 import operator
+import uuid
 from typing import TYPE_CHECKING, Annotated
 
 import pydantic_ai
@@ -13,10 +14,12 @@ from langchain.agents.middleware import TodoListMiddleware
 from langchain.tools import ToolRuntime
 from langchain_core.messages import ToolMessage
 from langgraph.checkpoint.memory import InMemorySaver
-from langgraph.config import get_config
+from langgraph.config import get_config, get_store
 from langgraph.func import entrypoint
 from langgraph.func import task as graph_task
 from langgraph.graph import MessagesState, StateGraph
+from langgraph.store.base import BaseStore
+from langgraph.store.memory import InMemoryStore
 from langgraph.types import Command
 from mock_world import approve, until
 
@@ -170,6 +173,31 @@ def test_a_finished_graph_task_is_skipped_in_a_replay(replayed):
     assert (replayed(handler), sorted(sent)) == ([["ann"], ["bo"], ["ann"]], ["ann", "ann", "bo"])
 
 
+@pytest.mark.parametrize("is_persistent", [True, False], ids=["persistent", "in_memory"])
+def test_a_replay_sees_a_store_as_its_first_run_did(is_persistent, replayed):
+    disk = InMemoryStore()
+
+    class Persistent(BaseStore):
+        batch, abatch = disk.batch, disk.abatch
+
+    def count(state):
+        get_store().put(("user",), "visits", {"n": 1 + bool(get_store().get(("user",), "visits"))})
+
+    async def note(state):
+        await get_store().aput(("notes",), str(uuid.uuid4()), {"text": "late"})
+        found = [await get_store().aget(("user",), "visits"), *await get_store().asearch(("notes",))]
+        return {"messages": [repr([(each.namespace, each.value) for each in found])]}
+
+    async def handler(task):
+        store = Persistent() if is_persistent else InMemoryStore()
+        graph = StateGraph(MessagesState).add_sequence([count, note]).set_entry_point("count")
+        graph = task.wrap(graph.compile(InMemorySaver(), store=store))
+        state = await graph.ainvoke({"messages": []}, {"configurable": {"thread_id": "a"}})
+        return [state["messages"][0].text, len(store.search(()))]
+
+    assert replayed(handler) == ["[(('user',), {'n': 1}), (('notes',), {'text': 'late'})]", 2]
+
+
 @dataclasses.dataclass
 class Note:
     text: str
@@ -199,3 +227,16 @@ def test_a_job_succeeds_only_with_its_run_context(is_lost, client, replay, world
         assert "`connection`, which `note` has set" in row["detail"] and "`memory`" in row["detail"]
     else:
         assert json.loads(client.result(job, through_pauses=True)) == ["late"]
+
+
+def test_a_dataclass_is_restored_in_a_field_without_an_annotation(replayed, world):
+    def note(ctx: pydantic_ai.RunContext[dict]) -> str:
+        ctx.deps["last"] = Note("late")
+        return "noted"
+
+    async def handler(task):
+        await task.wrap(PydanticAI.agent(world.url, [note])).run("order", deps=(deps := {}))
+        return [deps["last"].text]
+
+    world.script = lambda _: [[("note", {})]]
+    assert replayed(handler) == ["late"]

@@ -1,6 +1,7 @@
 """The changes that a tool makes to its run context. A replay applies them, because it does not run the tool."""
 
 import contextlib
+import functools
 import json
 import sys
 from collections.abc import Mapping, MutableMapping
@@ -22,17 +23,20 @@ class ContextChanges:
         self._before = {name: _fingerprint(value) for name, value in self._fields().items()}
 
     def end(self) -> dict[str, list[Any] | None]:
-        """Returns each changed field: its JSON in a list, an empty list if it is gone, None if it cannot be stored."""
+        """Returns each changed field: its JSON in a list, an empty list if it is gone, None if it cannot be stored.
+
+        If no annotation gives the value's class, the list also has that class's module and name.
+        """
         fields = self._fields()
         changes: dict[str, list[Any] | None] = {name: [] for name in self._before.keys() - fields.keys()}
         for name, value in fields.items():
             if (now := _fingerprint(value)) != self._before.get(name):
                 changes[name] = None
                 with contextlib.suppress(Exception):
-                    is_storable = isinstance(now, bytes) and len(now) <= _FIELD_BYTES_MAX
-                    if is_storable and self._typed(name, stored := json.loads(now)) == value:  # type: ignore[arg-type]
-                        json.dumps(stored, allow_nan=False)
-                        changes[name] = [stored]
+                    if isinstance(now, bytes) and len(now) <= _FIELD_BYTES_MAX:
+                        json.dumps(stored := json.loads(now), allow_nan=False)
+                        forms = [stored], [stored, type(value).__module__, type(value).__qualname__]
+                        changes[name] = next(form for form in forms if self._typed(name, *form) == value)
         return changes
 
     def restore(self, changes: Mapping[str, list[Any] | None]) -> list[str]:
@@ -51,7 +55,7 @@ class ContextChanges:
             raise ValueError(name)
         if not change:
             return context.__delitem__(name) if isinstance(context, MutableMapping) else delattr(context, name)
-        old, new = self._fields().get(name), self._typed(name, change[0])
+        old, new = self._fields().get(name), self._typed(name, *change)
         # The handler may refer to a container too, and a frozen dataclass cannot be given another one.
         if isinstance(old, list) and isinstance(new, list):
             old[:] = new
@@ -70,9 +74,14 @@ class ContextChanges:
         names = [*getattr(context, "__dict__", ()), *getattr(context, "__slots__", ())]
         return {name: getattr(context, name) for name in names if not name.startswith("_") and hasattr(context, name)}
 
-    def _typed(self, name: str, stored: Any) -> Any:
+    def _typed(self, name: str, stored: Any, module: str = "", kind: str = "") -> Any:
         from pydantic import TypeAdapter
 
+        if kind:
+            found: Any = functools.reduce(getattr, kind.split("."), sys.modules[module])
+            if not (isinstance(found, type) and _is_record(found)):
+                raise TypeError(kind)
+            return TypeAdapter(found).validate_json(json.dumps(stored))
         try:
             adapter = TypeAdapter(_annotation(type(self.context), name))
         except Exception:
@@ -100,12 +109,16 @@ def _fingerprint(value: object) -> object:
         return id(value)
 
 
+def _is_record(value: object) -> bool:
+    return hasattr(value, "__dataclass_fields__") or hasattr(value, "__pydantic_fields_set__")
+
+
 def _is_data(value: object, depth: int) -> bool:
     if isinstance(value, str | int | float | None):
         return True
     if depth == 0 or hasattr(value, "__next__"):
         return False
-    if hasattr(value, "__dataclass_fields__") or hasattr(value, "__pydantic_fields_set__"):
+    if _is_record(value):
         value = [getattr(value, name, None) for name in getattr(value, "__dataclass_fields__", None) or vars(value)]
     parts = value.values() if isinstance(value, dict) else value if isinstance(value, list | tuple | set) else ()
     return all(_is_data(part, depth - 1) for part in parts)

@@ -13,7 +13,7 @@ from pydantic import SecretStr
 
 from .._errors import PermanentError
 from .._run import Run
-from . import langchain_fallbacks, langchain_tools, langgraph_threads  # noqa: F401
+from . import langchain_fallbacks, langchain_tools, langgraph_stores, langgraph_threads  # noqa: F401
 from .hooks import entry, hook, own
 from .tools import Tools
 from .transport import NO_KEY, is_test_model, note_replaced, url_for

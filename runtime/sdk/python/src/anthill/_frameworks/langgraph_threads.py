@@ -19,7 +19,7 @@ from .hooks import hook
 from .langchain_tools import PACKED, pack, raise_interrupt, recording_interrupts, unpack
 from .tools import Tools
 
-_UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
 def _checkpoint_step(tools: Tools, graph: Pregel[Any], config: Any) -> Step | None:
@@ -82,7 +82,7 @@ def _task_step(tools: Tools, name: str, arguments: object) -> Step | None:
     namespace = metadata["langgraph_checkpoint_ns"]
     place = [thread, namespace, metadata["langgraph_step"], metadata["langgraph_path"]]
     # Parallel runs of one subgraph differ only in random IDs, and in their arguments.
-    key = _UUID.sub("", repr([place, arguments if "|" in namespace else None]))
+    key = UUID.sub("", repr([place, arguments if "|" in namespace else None]))
     return Step(tools.run, "graph_task", {"name": name}, "read", hashlib.sha256(key.encode()).hexdigest()[:16])
 
 
