@@ -122,6 +122,14 @@ def test_what_cannot_be_recorded_is_refused(client, run, world):
     assert world.log == []
 
 
+@pytest.mark.parametrize("name", ["AnthropicBedrock", "AsyncAnthropicBedrock", "AnthropicVertex"])
+def test_a_client_for_bedrock_or_vertex_is_refused(name, client, run):
+    # Like the real ones, whose package is not installed, it has the same base as `Anthropic` but does not extend that.
+    cloud = type(name, (type("BaseClient", (), {"__module__": "anthropic"}),), {"__module__": "anthropic"})
+    with pytest.raises(JobError, match=f"cannot wrap a {name}"):
+        client.result(run(lambda task: task.wrap(cloud()), work=ONCE))
+
+
 @each_framework
 def test_a_misspelt_effect_stops_the_task_before_an_undeclared_write(framework, client, run, world):
     handler = handler_of(framework, framework.agent(world.url, shop_tools(world.url)), search="read", refnud="ask")

@@ -147,6 +147,17 @@ describe("errors and plain clients", { concurrency: 4 }, () => {
     assert.deepEqual([seen.flat(), world.mock.log("clients").length], [Array(4).fill("reply to clients"), 2]);
   });
 
+  it("refuses the requests of Bedrock and Vertex clients", async (t) => {
+    const [job, seen] = await twice(t, "clouds", (task) => {
+      const client = task.wrap(new Anthropic({ apiKey: "own-key", baseURL: world.mock.url, fetch: assert.fail }));
+      // Those clients extend this one's base class, and send to these routes.
+      const routes = ["/model/m/invoke", "/projects/p/locations/l/publishers/anthropic/models/m:rawPredict"];
+      return Promise.all(routes.map((route) => client.post(route, { body: { messages: [] } }).catch((error) => error.status)));
+    });
+    await world.result(job);
+    assert.deepEqual(seen[0], [404, 404]);
+  });
+
   it("reaches a fallback model during an outage", async (t) => {
     await world.serve(t, "fallback", async (task, prompt) => {
       const first = { ...wrap(task, { model: "down/model" }), prompt, headers: { "anthill-fallback": "true" } };
