@@ -8,8 +8,10 @@ import tempfile
 from pathlib import Path
 
 import pytest
+from mock_world import until
 
-from anthill import RehearsalFailed, rehearse
+from anthill import Client, RehearsalFailed, Worker, rehearse
+from anthill._threads import spawn
 
 WORKER = """
 import random
@@ -93,6 +95,56 @@ def test_a_rehearsal_can_ignore_a_variable(options):
     with pytest.raises(RehearsalFailed, match="changes `cart`"):
         rehearse("worker.py", "memory", role="shop", **options)
     rehearse("worker.py", "memory", ignore=["cart"], at=[], **options)
+
+
+OUTSIDE = """
+import httpx2, urllib.request
+
+@worker.role("outside")
+def outside(task, url):
+    task.step("post", lambda: httpx2.post(url, json={"order": "inside"}).text)
+    POST
+"""
+
+
+@pytest.mark.parametrize(
+    "post", ["httpx2.post(url, json={'order': 'x'})", 'urllib.request.urlopen(url, b\'{"order": "x"}\')']
+)
+def test_a_rehearsal_does_not_repeat_a_request_outside_steps(post, options, world):
+    Path("worker.py").write_text(f"{WORKER}{OUTSIDE.replace('POST', post)}worker.run()")
+    with pytest.raises(RehearsalFailed, match=r"outside any step.*\n- worker\.py:28 sends to `127\.0\.0\.1`$"):
+        rehearse("worker.py", f"{world.url}/mail", role="outside", **options)
+    assert len(world.log) == 2
+    rehearse("worker.py", f"{world.url}/mail", role="outside", ignore=["127.0.0.1"], at=[], **options)
+
+
+LOSING = """
+import openai
+from anthill import _frameworks
+
+@worker.role("losing")
+def losing(task):
+    task.wrap(openai.OpenAI(api_key="unused"))
+    tools, context = _frameworks.hooks.current(), {}
+    tools.call(tools.step("connect", None, {}), context, lambda _: context.update(connection=object()))
+"""
+
+
+def test_a_rehearsal_fails_if_a_replay_would_pause_at_its_result(options):
+    Path("worker.py").write_text(f"{WORKER}{LOSING}worker.run()")
+    with pytest.raises(RehearsalFailed, match=r"replay stopped.*`connection`.*could not be restored"):
+        rehearse("worker.py", "any", role="losing", **options)
+
+
+def test_the_owner_of_a_scripts_daemon_may_approve(monkeypatch):
+    monkeypatch.delenv("ANTHILL_CONFIG", raising=False)
+    worker = Worker()
+    worker.role("pay")(lambda task: task.step("pay", lambda: ["paid"], effect="ask"))
+    result = spawn(lambda: worker.run_job("pay", "any"))
+    until(Path(".anthill/anthill.sock").exists)
+    with Client() as client:
+        client.approve(until(client.approvals)[0]["approval"]["approval_id"])
+    assert json.loads(result.result(120)) == ["paid"]
 
 
 def test_the_command_rehearses_a_script_that_runs_its_own_job(anthill_config):

@@ -9,8 +9,8 @@ import { dirname, join } from "node:path";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 
-/** The configuration of a daemon that takes no fixed port. */
-export const PRIVATE_CONFIG = 'serve.listen = "off"\ntelemetry.metrics_addr = "127.0.0.1:0"\n';
+/** The configuration of a daemon that takes no fixed port. Only its owner can reach its socket, and so may approve. */
+export const PRIVATE_CONFIG = 'serve.listen = "off"\ntelemetry.metrics_addr = "127.0.0.1:0"\npolicy.self_approval = true\n';
 
 export type Stop = () => Promise<void>;
 

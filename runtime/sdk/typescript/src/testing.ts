@@ -91,7 +91,7 @@ export async function rehearse(worker: string | URL | string[], goal: string, op
 
   let stopDaemon: Stop | undefined;
   try {
-    stopDaemon = await startDaemon(directory, `${PRIVATE_CONFIG}policy.self_approval = true\n${config}`, env);
+    stopDaemon = await startDaemon(directory, PRIVATE_CONFIG + config, env);
     const first = await runWorker();
     if (!last(first, "memory")) throw new RehearsalError(`the first run did not end, so there is nothing to replay: ${last(first, "error")?.error}`);
     const steps = first.flatMap(({ step }) => step ?? []);

@@ -62,14 +62,14 @@ describe("runJob", { concurrency: 2 }, () => {
   it("starts and stops a daemon, and continues an interrupted job through an approval", async (t) => {
     const dir = directory(t);
     const server = join(dir, ".anthill/anthill.sock");
-    writeFileSync(join(dir, "own.toml"), 'serve.listen = "off"\ntelemetry.metrics_addr = "127.0.0.1:0"\npolicy.self_approval = true');
-    const waiting = async () => {
-      const running = start(dir, "asks-twice", { ANTHILL_CONFIG: "own.toml" });
+    writeFileSync(join(dir, "own.toml"), 'serve.listen = "off"\ntelemetry.metrics_addr = "127.0.0.1:0"');
+    const waiting = async (env) => {
+      const running = start(dir, "asks-twice", env);
       t.after(() => running.child.kill());
       await new Promise((resolve, reject) => (running.catch(reject), running.child.stderr.on("data", (text) => /anthill approval show/.test(text) && resolve())));
       return { running };
     };
-    const first = await waiting();
+    const first = await waiting({ ANTHILL_CONFIG: "own.toml" });
     first.running.child.kill("SIGINT");
     await assert.rejects(first.running, { signal: "SIGINT" });
     await until(() => !existsSync(server));

@@ -18,7 +18,7 @@ def main() -> None:
     command.add_argument("--model", help="the job's model; by default each agent keeps its own")
     command.add_argument("--at", action="append", metavar="STEP", help="kill after this step, by number or name")
     command.add_argument("--approve", action="store_true", help="approve the first run's calls")
-    command.add_argument("--ignore", action="append", default=[], metavar="NAME", help="a variable that may be lost")
+    command.add_argument("--ignore", action="append", default=[], metavar="NAME", help="a variable or host to ignore")
     command.add_argument("--config", type=Path, metavar="FILE", help="TOML for the daemon, such as its providers")
     given = parser.parse_args()
     try:

@@ -14,8 +14,8 @@ from ._client import Client
 from ._errors import AnthillError
 from ._http import UNREACHABLE
 
-#: The configuration of a daemon that takes no fixed port.
-PRIVATE_CONFIG = 'serve.listen = "off"\ntelemetry.metrics_addr = "127.0.0.1:0"\n'
+#: The configuration of a daemon that takes no fixed port. Only its owner can reach its socket, and so may approve.
+PRIVATE_CONFIG = 'serve.listen = "off"\ntelemetry.metrics_addr = "127.0.0.1:0"\npolicy.self_approval = true\n'
 _DRAIN_SECONDS_MAX = 5
 # Kills the daemon if this process dies, which closes the guard's standard input. A drain would block the next run.
 _GUARD = [sys.executable, "-IS", "-c", "import os, sys; sys.stdin.read(); os.kill(int(sys.argv[1]), 9)"]

@@ -4,8 +4,10 @@ import asyncio
 import contextlib
 import dataclasses
 import enum
+import functools
 import gc
 import hashlib
+import importlib
 import json
 import os
 import signal
@@ -15,7 +17,7 @@ import types
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
-from ._run import Run, open_steps
+from ._run import Run, open_steps, scope
 from ._source import is_application, location
 from ._wire import to_json
 
@@ -28,6 +30,7 @@ LOG_VARIABLE = "ANTHILL_REHEARSAL_LOG"
 KILL_VARIABLE = "ANTHILL_REHEARSAL_KILL"
 
 _DEPTH_MAX = 8
+_WRITING_METHODS = {"POST", "PUT", "PATCH", "DELETE", "MAIL"}
 
 
 def is_rehearsed() -> bool:
@@ -60,6 +63,7 @@ class RehearsedRun(Run):
     def note_result(self, work: Any) -> None:
         # The handler may have caught the end of its lease.
         self.attached()
+        super().note_result(work)
         write_log(result=work, memory=_memory())
         self._die()
 
@@ -80,6 +84,38 @@ class RehearsedRun(Run):
         self.stop_worker()
         self.attached().send({"fail": {"message": "a rehearsal killed its worker", "again": True}})
         os.kill(os.getpid(), getattr(signal, "SIGKILL", signal.SIGTERM))
+
+
+@functools.cache
+def watch_requests() -> None:
+    """Logs each mail, and each HTTP request that may write, that a handler sends outside any step."""
+
+    def note(method: str, host: str) -> None:
+        found = scope.get()
+        # A thread of its own may be a library's, such as an exporter of traces.
+        if method in _WRITING_METHODS and found and not found.steps and not found.is_loose:
+            write_log(outside=host, line=_caller(None))
+
+    def audit(event: str, args: tuple[Any, ...]) -> None:
+        if event == "http.client.send" and isinstance(args[1], bytes):
+            note(args[1][:8].partition(b" ")[0].decode("latin-1"), args[0].host)
+        elif event == "smtplib.send":
+            note("MAIL", args[0]._host)
+
+    def noting(send: Any) -> Any:
+        def noted(transport: Any, request: Any) -> Any:
+            note(request.method, request.url.host)
+            return send(transport, request)
+
+        return noted
+
+    sys.addaudithook(audit)
+    for name in "httpx2", "httpx":
+        with contextlib.suppress(ImportError):
+            httpx = importlib.import_module(name)
+            plain, awaited = httpx.HTTPTransport, httpx.AsyncHTTPTransport
+            plain.handle_request = noting(plain.handle_request)
+            awaited.handle_async_request = noting(awaited.handle_async_request)
 
 
 def _caller(loop: asyncio.AbstractEventLoop | None) -> str | None:
@@ -119,7 +155,8 @@ def _memory() -> dict[str, str]:
     values: dict[str, list[Any]] = {}
     for module_name, module in modules.items():
         for name, value in list(vars(module).items()):
-            values[f"{module_name}.{name}".removeprefix("__main__.")] = [value]
+            if not name.startswith("__"):
+                values[f"{module_name}.{name}".removeprefix("__main__.")] = [value]
     for function in _functions():
         for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
             with contextlib.suppress(ValueError):

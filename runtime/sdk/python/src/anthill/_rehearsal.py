@@ -60,12 +60,13 @@ def rehearse(
 
     `worker` is the path of a worker's script, or its command. Only the first run calls models and tools. It is killed
     when its handler has returned, and a replay is killed after each step in `at`, by number or name; by default after
-    the middle one. `approve` approves the first run's calls. `ignore` names variables that a crash may reset. `config`
-    is TOML for the daemon, without `[serve]`, `[telemetry]` and `[policy]`. `timeout` applies to each process.
+    the middle one. `approve` approves the first run's calls. `ignore` names variables that a crash may reset, and hosts
+    that may get a request twice. `config` is TOML for the daemon, without `[serve]`, `[telemetry]` and `[policy]`.
+    `timeout` applies to each process.
     """
     command = [sys.executable, os.fspath(worker)] if isinstance(worker, str | os.PathLike) else list(worker)
     environment = {name: value for name, value in os.environ.items() if not name.startswith("ANTHILL_")}
-    config = f"{_local.PRIVATE_CONFIG}policy.self_approval = true\n{config}"
+    config = f"{_local.PRIVATE_CONFIG}{config}"
     with (
         tempfile.TemporaryDirectory(prefix="anthill-") as directory,
         _local.daemon(Path(directory), config, environment),
@@ -74,6 +75,7 @@ def rehearse(
         runs = _Runs(command, {**environment, "ANTHILL_SERVER": server}, Path(directory), client, timeout)
         job["labels"] = {**(job.get("labels") or {}), _LABEL: "true"}
         first = runs.first(lambda roles: client.submit(role or _only(roles), goal, **job), approve)
+        _check_outside(first, ignore)
         steps = [entry["step"] for entry in first if "step" in entry]
         kills = _kill_points(steps, at)
         for kill in [None, *kills]:
@@ -161,6 +163,15 @@ def _last(log: list[Entry], kind: str) -> Entry:
     return next((entry for entry in reversed(log) if kind in entry), {})
 
 
+def _check_outside(first: list[Entry], ignore: Collection[str]) -> None:
+    """Stops the rehearsal before a replay can repeat a request."""
+    lines = {entry["outside"]: entry["line"] for entry in first if "outside" in entry}
+    faults = [f"- {line or 'a library'} sends to `{host}`" for host, line in lines.items() if host not in ignore]
+    if faults:
+        remedy = "make each a step with `task.as_step`, or name its host in `ignore` if it may be repeated"
+        raise RehearsalFailed("\n".join([f"a replay would repeat requests outside any step; {remedy}:", *faults]))
+
+
 def _kill_points(steps: list[str], at: Collection[int | str] | None) -> list[int]:
     if at is None:
         return [(len(steps) + 1) // 2] if steps else []
@@ -185,7 +196,7 @@ def _compare(first: list[Entry], replay: list[Entry], ignore: Collection[str]) -
             if entry.get("effect", "read") != "read" and (entry["step"], entry["args"]) not in writes:
                 faults.append(f"- it does not ask for the write `{entry['step']}` again")
     if losses := _lost_memory(first, replay, ignore):
-        return faults + losses
+        return [*faults, *losses, "- if a variable is only a cache, name it in `ignore`"]
     # The change may be inside a library's object.
     skipped = ", ".join({_named(entry): None for entry in first if entry.get("step") and entry["line"]})
     if faults and skipped:

@@ -20,7 +20,7 @@ from ._http import Transport, delay, is_transient
 from ._lease import Lease
 from ._local import daemon_if_needed
 from ._options import JobOptions
-from ._probe import RehearsedRun, is_rehearsed, write_log
+from ._probe import RehearsedRun, is_rehearsed, watch_requests, write_log
 from ._role import Role
 from ._run import Run
 from ._steps import log, present
@@ -278,6 +278,7 @@ class Worker:
         run = kind(lease, begin, lambda run, over: start(lambda: self._hold(run, lease.job_id, over)))
         if isinstance(run, RehearsedRun):
             run.stop_worker = self.stop
+            watch_requests()
 
         def forget() -> None:
             with self._changed:
