@@ -1,9 +1,11 @@
 """Errors keep their meaning, in a first run and in a replay."""
 
+import contextlib
 import dataclasses
 import datetime
 import json
 import re
+import traceback
 from decimal import Decimal
 from enum import Enum
 from pathlib import Path
@@ -200,3 +202,99 @@ def test_a_typed_step_gets_and_returns_its_annotated_types(is_async, client, run
     job = run(ahandler if is_async else handler, waits=False, work=ONCE)
     approve(client, job, arguments={"room": 12, "day": "2026-03-04"})
     assert client.result(job, through_pauses=True) == repr(Booking(12, datetime.date(2030, 3, 4)))
+
+
+@pytest.fixture
+def twice(client, run):
+    """Runs a function live and in a replay, and returns the job's last row and the function's values."""
+
+    def twice(function):
+        seen = []
+
+        def handler(task):
+            seen.append(function(task))
+            task.step("restart", lambda: None, effect="ask")
+
+        approve(client, job := run(handler, waits=False, work=ONCE))
+        is_over = lambda row: row.get("reason") == "diverged" or row["status"] in ("succeeded", "failed")  # noqa: E731
+        return until(lambda: is_over(row := client.show(job)) and row), seen
+
+    return twice
+
+
+def caught(task, function, effect="read"):
+    with pytest.raises(StepFailed) as raised:
+        task.step("fails", function, effect=effect)
+    task.step("next", lambda: None)
+    return raised.value
+
+
+def declined(**attributes):
+    error = Declined(51)
+    for name, value in attributes.items():
+        setattr(error, name, value)
+    raise error
+
+
+def test_an_exception_keeps_its_slots_its_text_and_its_tuples(twice):
+    def read(task):
+        return [
+            caught(task, lambda: declined(text="body")).text,
+            caught(task, lambda: __import__("no_such_module")).name,
+            caught(task, lambda: compile("x =", "file", "exec")).lineno,
+            caught(task, b"\xff".decode).reason,
+            caught(task, lambda: {}["a", 1]).args,
+        ]
+
+    assert twice(read)[1] == [["body", "no_such_module", 1, "invalid start byte", (("a", 1),)]] * 2
+
+
+@pytest.mark.parametrize("use", [str, bool, lambda x: x == 1, lambda x: x[0], lambda x: isinstance(x, Decimal)])
+def test_any_use_of_a_lost_attribute_pauses_but_logging_its_exception_does_not(use, twice):
+    logged = []
+
+    def read(task):
+        error = caught(task, lambda: declined(amount=Decimal(1), args=(Decimal(1),)))
+        logged.append([repr(error), str(error), traceback.format_exception(error)])
+        with contextlib.suppress(Exception):
+            use(error.amount)
+
+    row, _ = twice(read)
+    assert "`Declined.amount` could not be restored" in str(row["detail"]) and len(logged) == 2
+
+
+def test_a_replay_pauses_at_an_exception_that_was_cut_short(twice):
+    fields = {f"field{number}": "x" * 1900 for number in range(10)}
+    row, seen = twice(lambda task: caught(task, lambda: declined(**fields), "write").code)
+    assert "too large to be restored" in str(row["detail"]) and seen == [51]
+
+
+def test_catching_the_use_of_an_unrecorded_value_does_not_save_the_task(client, run):
+    def handler(task):
+        with contextlib.suppress(Exception):
+            return task.step("connect", object).host
+
+    with pytest.raises(JobError, match=r"has none.*test_errors.py"):
+        client.result(run(handler))
+
+
+class Receipt(pydantic.BaseModel):
+    charge_id: str | None = pydantic.Field(None, alias="chargeId")
+    token: pydantic.SecretStr | None = None
+
+
+def test_a_typed_step_returns_only_what_survives_json(client, run):
+    def charge(token: str | None, db: "Missing | None" = None) -> Receipt:  # noqa: F821
+        return Receipt(chargeId="ch_1", token=token)
+
+    def handler(task) -> str:
+        return task.as_step(charge)(task.goal if task.goal == "secret" else None).charge_id
+
+    assert client.result(run(handler, work=ONCE)) == "ch_1"
+    with pytest.raises(JobError, match="does not survive JSON"):
+        client.result(run(handler, "secret"))
+
+
+def test_a_step_cannot_be_in_memory(client, run):
+    with pytest.raises(JobError, match="call its function directly"):
+        client.result(run(lambda task: task.step("add", lambda: 1, effect="memory"), work=ONCE))

@@ -119,5 +119,7 @@ def _permanent(error: BaseException) -> PermanentError | None:
             return error
         if id(error) not in seen:
             seen.add(id(error))
-            pending += filter(None, [error.__cause__, *getattr(error, "exceptions", ())])
+            # That attribute of a replayed exception may be lost.
+            members = getattr(error, "exceptions", ())
+            pending += filter(None, [error.__cause__, *(members if type(members) in (tuple, list) else ())])
     return None

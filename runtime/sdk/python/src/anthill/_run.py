@@ -41,6 +41,8 @@ class OpenStep:
     has_inner_requests: bool = False
     #: Its result, once it has one.
     result: Message | None = None
+    #: What its tool has changed in the run context. It is recorded even if the step has no value.
+    changes: Message | None = None
 
 
 @dataclass(frozen=True)

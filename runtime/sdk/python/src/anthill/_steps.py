@@ -4,8 +4,10 @@ import asyncio
 import contextlib
 import json
 import logging
+import sys
+import traceback
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, NoReturn
 
 from . import _exceptions
@@ -13,12 +15,15 @@ from ._errors import AnthillError, LeaseLost, NoEffect, PermanentError, StepFail
 from ._lease import Message
 from ._options import Effect
 from ._run import OpenStep, Run, Scope, open_steps, path, scope
+from ._source import location
 from ._wire import to_json
 
 Args = dict[str, Any]
 
 # Starts the text that is recorded in place of a value that is too large or not JSON.
 _UNRECORDED = "The call succeeded, but anthill could not record its result: "
+# The daemon keeps 16,000 characters of a failed write, which must include the start of its record.
+_FAILURE_LENGTH_MAX = 15_000
 
 log = logging.getLogger("anthill")
 
@@ -33,27 +38,32 @@ class Outcome:
     note: str | None
     run: Run
     cause: Exception | None = None
-    #: The record of the exception that the step's function raised, if any.
-    exception: str = ""
+    #: The exception that the step's function raised, and the changes of a tool that has no recorded value.
+    record: Mapping[str, Any] = field(default_factory=dict)
 
     @staticmethod
     def of(run: Run, answer: Mapping[str, Any], cause: Exception | None = None) -> "Outcome":
         result = answer["result"]
-        text, _, exception = (
-            (result["text"], "", "") if result["ok"] else result["text"].partition(_exceptions.SEPARATOR)
-        )
-        return Outcome(result["ok"], text, result.get("unknown", False), result.get("note"), run, cause, exception)
+        text, separator, recorded = result["text"], "", ""
+        if not result["ok"] or text.startswith(_UNRECORDED):
+            text, separator, recorded = text.partition(_exceptions.SEPARATOR)
+        try:
+            record = json.loads(recorded) if separator else {}
+        except ValueError:
+            # The daemon cuts a long failure of a write short.
+            if not cause:
+                run.pause(f"after a restart, a step's exception was too large to be restored: {text:.200}")
+            record = _exceptions.parts_of(cause)
+        return Outcome(result["ok"], text, result.get("unknown", False), result.get("note"), run, cause, record)
 
     def checked_text(self) -> str:
         if not self.ok:
-            raise _exceptions.restore(
-                self.text, self.unknown, self.exception, self.cause, self.run.pause
-            ) from self.cause
+            raise _exceptions.restore(self.text, self.unknown, self.record, self.cause, self.run.pause) from self.cause
         return self.text
 
     def value_for_code(self) -> Any:
         """Like `value`, but a value that was not recorded fails the task when it is used."""
-        return _Unrecorded(self.text) if self.ok and self.text.startswith(_UNRECORDED) else self.value()
+        return _Unrecorded(self.run, self.text) if self.ok and self.text.startswith(_UNRECORDED) else self.value()
 
     def value(self) -> Any:
         text = self.checked_text()
@@ -65,11 +75,15 @@ class Outcome:
 
 
 class _Unrecorded:
-    def __init__(self, why: str) -> None:
-        self._why = why
+    def __init__(self, run: Run, why: str) -> None:
+        self._run, self._why = run, why
 
     def _fail(self, *_: object) -> NoReturn:
-        raise PermanentError(f"the handler used the value of a step that has none. {self._why}")
+        why = f"the handler used the value of a step that has none. {self._why}"
+        line = location(traceback.walk_stack(sys._getframe()))
+        # The handler may catch the exception.
+        self._run.fail(f"{why:.1500}" + (f" (at {line})" if line else ""), again=False)
+        raise PermanentError(why)
 
     __getattr__ = __getitem__ = __iter__ = __bool__ = __len__ = __eq__ = __repr__ = _fail
 
@@ -82,6 +96,7 @@ class Step:
     effect: Effect
     key: str | None = None
     reason: str | None = None
+    encode: Callable[[Any], str] = to_json
 
     def run(self, function: Callable[[Args], Any]) -> Outcome:
         with self.owner.taking(self):
@@ -89,13 +104,13 @@ class Step:
             while step := answer.get("run"):
                 try:
                     with self._opened(step):
-                        done, cause = self._success(function(step.args)), None
+                        done, cause = self._success(step, function(step.args)), None
                 except Exception as error:
-                    done, cause = self._failure(error), error
+                    done, cause = self._failure(step, error), error
                 try:
                     answer = self.owner.send({"done": done}, step)
                 except AnthillError as error:
-                    answer, cause = self.owner.send({"done": self._rejected(done, error)}, step), error
+                    answer, cause = self.owner.send({"done": self._rejected(step, done, error)}, step), error
                 if _repeats_requests(step, answer):
                     self._restart()
                 answer = answer or self.owner.send(self._intent())
@@ -107,16 +122,16 @@ class Step:
             while step := answer.get("run"):
                 try:
                     with self._opened(step):
-                        done, cause = self._success(await function(step.args)), None
+                        done, cause = self._success(step, await function(step.args)), None
                 except asyncio.CancelledError:
                     self.owner.cancel(step)
                     raise
                 except Exception as error:
-                    done, cause = self._failure(error), error
+                    done, cause = self._failure(step, error), error
                 try:
                     answer = await self.owner.asend({"done": done}, step)
                 except AnthillError as error:
-                    answer, cause = await self.owner.asend({"done": self._rejected(done, error)}, step), error
+                    answer, cause = await self.owner.asend({"done": self._rejected(step, done, error)}, step), error
                 if _repeats_requests(step, answer):
                     await self.owner.in_thread(self._restart)
                 answer = answer or await self.owner.asend(self._intent())
@@ -127,6 +142,11 @@ class Step:
         raise LeaseLost("the task starts again")
 
     def _intent(self) -> Message:
+        if str(self.effect) == "memory":
+            raise PermanentError(
+                f"the step `{self.name}` cannot have the effect `memory`, which is for tools; "
+                "call its function directly"
+            )
         effect = {"effect": "write", "idempotent": True} if self.effect == "idempotent" else {"effect": self.effect}
         step = present(name=self.name, args=dict(self.args), key=key_within(self.key), reason=self.reason)
         return {"step": {**step, **effect}}
@@ -141,28 +161,32 @@ class Step:
         finally:
             scope.reset(token)
 
-    def _success(self, value: Any) -> Args:
+    def _success(self, step: OpenStep, value: Any) -> Args:
         try:
-            return {"ok": True, "text": to_json(value)}
+            return {"ok": True, "text": self.encode(value)}
         except (TypeError, ValueError, RecursionError) as error:
             if self.effect == "read":
                 raise
-            return self._rejected({"ok": True}, error)
+            return self._rejected(step, {"ok": True}, error)
 
-    def _rejected(self, done: Args, error: Exception) -> Args:
+    def _rejected(self, step: OpenStep, done: Args, error: Exception) -> Args:
         """Returns the report for an outcome that cannot be recorded. A write that has returned is done even so."""
         if done["ok"] and self.effect != "read":
             log.warning("step `%s` is done, but its value cannot be recorded: %s", self.name, error)
-            return {"ok": True, "text": _UNRECORDED + _exceptions.describe(error)}
-        return self._failure(error)
+            return {
+                "ok": True,
+                "text": _UNRECORDED + _exceptions.describe(error) + _exceptions.record(None, step.changes),
+            }
+        return self._failure(step, error)
 
-    def _failure(self, error: Exception) -> Args:
+    def _failure(self, step: OpenStep, error: Exception) -> Args:
         # An inner step that had no effect says nothing about this one.
         if isinstance(error, NoEffect) and not isinstance(error, StepFailed):
-            return {"ok": False, "text": str(error) + ("" if type(error) is NoEffect else _exceptions.record(error))}
+            record = _exceptions.record(None if type(error) is NoEffect else error, step.changes)
+            return {"ok": False, "text": str(error)[:_FAILURE_LENGTH_MAX] + record if record else str(error)}
         log.warning("step `%s` raised an exception, so its outcome is unknown", self.name, exc_info=error)
         # A write's exception is never replayed: a person or a repeat supplies its outcome.
-        record = _exceptions.record(error) if self.effect == "read" else ""
+        record = _exceptions.record(error, step.changes) if self.effect == "read" else ""
         return {"ok": False, "unknown": True, "text": _exceptions.describe(error) + record}
 
 

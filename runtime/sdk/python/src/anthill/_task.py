@@ -105,7 +105,8 @@ class Task(_BaseTask):
         @functools.wraps(function)
         def call(*args: P.args, **kwargs: P.kwargs) -> T:
             typed = TypedCall(function, args, kwargs)
-            return cast(T, typed.result(Step(self._run, typed.name, typed.args, effect, key, reason).run(typed.run)))
+            step = Step(self._run, typed.name, typed.args, effect, key, reason, typed.encode)
+            return cast(T, typed.result(step.run(typed.run)))
 
         return call
 
@@ -180,7 +181,7 @@ class AsyncTask(_BaseTask):
     ) -> Callable[P, Awaitable[Any]]:
         async def call(*args: P.args, **kwargs: P.kwargs) -> Any:
             typed = TypedCall(function, args, kwargs)
-            step = Step(self._run, typed.name, typed.args, effect, key, reason)
+            step = Step(self._run, typed.name, typed.args, effect, key, reason, typed.encode)
             return typed.result(await step.arun(_awaiting(function, typed.run)))
 
         return call
