@@ -1,8 +1,10 @@
 """A replay restores what a tool has changed, or pauses."""
 
+import asyncio
 import dataclasses
 import json
 import operator
+import time
 import uuid
 from typing import TYPE_CHECKING, Annotated
 
@@ -12,12 +14,13 @@ from example_agents import FRAMEWORKS, LangChain, PydanticAI
 from langchain.agents import AgentState
 from langchain.agents.middleware import TodoListMiddleware
 from langchain.tools import ToolRuntime
-from langchain_core.messages import ToolMessage
+from langchain_core.messages import AIMessage, ToolMessage
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.config import get_config, get_store
 from langgraph.func import entrypoint
 from langgraph.func import task as graph_task
 from langgraph.graph import MessagesState, StateGraph
+from langgraph.prebuilt import ToolNode
 from langgraph.store.base import BaseStore
 from langgraph.store.memory import InMemoryStore
 from langgraph.types import Command
@@ -240,3 +243,69 @@ def test_a_dataclass_is_restored_in_a_field_without_an_annotation(replayed, worl
 
     world.script = lambda _: [[("note", {})]]
     assert replayed(handler) == ["late"]
+
+
+def pause_of(client, job):
+    row = until(lambda: ((row := client.show(job)).get("reason") == "diverged" or row["status"] == "succeeded") and row)
+    return str(row["detail"])
+
+
+@pytest.mark.parametrize("how", ["run", "run_sync"])
+@pytest.mark.parametrize("name", [*FRAMEWORKS, "node"])
+def test_the_memory_tools_of_a_reply_run_in_order(name, how, client, run, world):
+    cart = []
+
+    def add(item: int) -> str:
+        """Adds an item."""
+        time.sleep(0.1 * (3 - item))
+        cart.append(item)
+        return "added"
+
+    def handler(task):
+        if name == "node":
+            graph = StateGraph(MessagesState).add_node("tools", ToolNode([add])).set_entry_point("tools").compile()
+            calls = [{"name": "add", "args": {"item": item}, "id": f"c{item}"} for item in range(3)]
+            graph, state = task.wrap(graph, effects={"add": "memory"}), {"messages": [AIMessage("", tool_calls=calls)]}
+            done = graph.ainvoke(state) if how == "run" else graph.invoke(state)
+        else:
+            agent = task.wrap(FRAMEWORKS[name].agent(world.url, [add]), effects={"add": "memory"})
+            done = getattr(FRAMEWORKS[name], how)(agent, "order")
+        if how == "run":
+            asyncio.run(done)
+        return cart
+
+    world.script = lambda _: [[("add", {"item": item}) for item in range(3)]]
+    assert json.loads(client.result(run(handler))) == [0, 1, 2]
+
+
+@pytest.mark.parametrize(("effect", "end"), [("read", "raises"), ("write", "raises"), ("write", "unrecorded")])
+def test_a_replay_restores_the_context_of_a_tool_without_a_value(effect, end, replayed, world):
+    def note(ctx: pydantic_ai.RunContext[Notes]):
+        ctx.deps.notes.append(Note("late"))
+        if end == "raises":
+            raise pydantic_ai.ModelRetry("again")
+        return object()
+
+    async def handler(task):
+        agent = task.wrap(PydanticAI.agent(world.url, [note]), effects={"note": effect})
+        await agent.run("order", deps=(deps := Notes([])))
+        return [each.text for each in deps.notes]
+
+    world.script = lambda _: [[("note", {})]]
+    assert replayed(handler) == ["late"]
+
+
+@pytest.mark.parametrize("effects", [["read", "memory"], ["memory", "read"]], ids=["to", "from"])
+def test_a_tool_changes_to_or_from_memory(effects, client, replay, world):
+    left, cart = list(effects), []
+
+    def add(count: int) -> dict:
+        cart.append(count)
+        return {"count": 7}
+
+    async def handler(task):
+        await task.wrap(PydanticAI.agent(world.url, [add]), effects={"add": left.pop(0)}).run("order")
+
+    world.script = lambda _: [[("add", {"count": 1})]]
+    detail = pause_of(client, replay(handler))
+    assert "recorded with the effect `memory`" in detail if effects[0] == "memory" else cart == [1, 1]

@@ -1,10 +1,12 @@
 """LangChain's tool calls as steps, whether a ToolNode makes them or a graph's own code."""
 
+import asyncio
 import base64
 import contextlib
 import json
 import traceback
-from collections.abc import Iterator, Mapping
+from collections.abc import AsyncIterator, Iterator, Mapping
+from concurrent.futures import Future
 from contextvars import ContextVar
 from dataclasses import replace
 from typing import Any
@@ -17,6 +19,7 @@ from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.errors import GraphInterrupt
 from langgraph.prebuilt import ToolNode
 from langgraph.prebuilt.tool_node import msg_content_output
+from langgraph.pregel._runner import PregelRunner
 from langgraph.types import interrupt
 from pydantic_core import to_jsonable_python
 
@@ -179,6 +182,77 @@ async def _aexecute(tools: Tools, original: Any, node: ToolNode, request: Any, i
     return call.result(await tools.acall(call.step, request.runtime.context, record))
 
 
+def _has_memory_call(tools: Tools, calls: Any) -> bool:
+    """Whether these calls, or the input of a node, name a `memory` tool. A replay must run those in the same order."""
+    found = (
+        each.get("tool_call", each)
+        for each in (calls if isinstance(calls, list) else [calls])
+        if isinstance(each, dict)
+    )
+    return any(
+        isinstance(each, dict) and "args" in each and tools.is_in_memory(str(each.get("name"))) for each in found
+    )
+
+
+def _batches(tools: Tools, tasks: Any) -> list[list[Any]]:
+    """An agent sends each call of a reply to a task of its own."""
+    tasks = list(tasks)
+    return [[task] for task in tasks] if any(_has_memory_call(tools, task.input) for task in tasks) else [tasks]
+
+
+@hook(PregelRunner, "tick")
+def _tick(tools: Tools, original: Any, runner: PregelRunner, tasks: Any, **options: Any) -> Iterator[None]:
+    for batch in _batches(tools, tasks):
+        yield from original(runner, batch, **options)
+
+
+@hook(PregelRunner, "atick")
+async def _atick(tools: Tools, original: Any, runner: PregelRunner, tasks: Any, **options: Any) -> AsyncIterator[None]:
+    for batch in _batches(tools, tasks):
+        async with contextlib.aclosing(original(runner, batch, **options)) as ticks:
+            async for _ in ticks:
+                yield
+
+
+@hook(ToolNode, "_parse_input")
+def _parse_input(tools: Tools, original: Any, *args: Any) -> Any:
+    """A ToolNode that gets several calls starts them at once, so each is given the end of the one before it."""
+    calls, input_type = original(*args)
+    if len(calls) > 1 and _has_memory_call(tools, calls):
+        calls, before = [dict(call) for call in calls], None
+        for call in calls:
+            ended: Future[None] = Future()
+            ended.set_running_or_notify_cancel()
+            # The call stays referenced, so that its `id` is not reused.
+            tools.state[ToolNode, id(call)], before = (before, ended, call), ended
+    return calls, input_type
+
+
+@contextlib.contextmanager
+def _turn(tools: Tools, call: object) -> Iterator[Future[None] | None]:
+    before, ended, _ = tools.state.pop((ToolNode, id(call)), (None, Future(), None))
+    try:
+        yield before
+    finally:
+        ended.set_result(None)
+
+
+@hook(ToolNode, "_run_one")
+def _run_one(tools: Tools, original: Any, node: ToolNode, call: object, *args: Any) -> Any:
+    with _turn(tools, call) as before:
+        if before:
+            before.result()
+        return original(node, call, *args)
+
+
+@hook(ToolNode, "_arun_one")
+async def _arun_one(tools: Tools, original: Any, node: ToolNode, call: object, *args: Any) -> Any:
+    with _turn(tools, call) as before:
+        if before:
+            await asyncio.wrap_future(before)
+        return await original(node, call, *args)
+
+
 def _direct_call(tools: Tools, tool: BaseTool, tool_input: Any, options: Args) -> _Call:
     given = tool._filter_injected_args(tool_input) if isinstance(tool_input, dict) else {"input": tool_input}
     args = to_jsonable_python(given, fallback=lambda value: type(value).__name__)
@@ -204,7 +278,7 @@ def _run_tool(tools: Tools, original: Any, tool: BaseTool, tool_input: Any, *arg
 
     if call.is_in_memory:
         return run(outcome.value()) if (outcome := tools.admit(call.step)).ok else call.result(outcome)
-    return call.result(call.step.run(lambda approved: call.stored(run(approved))))
+    return call.result(tools.call(call.step, None, lambda approved: call.stored(run(approved))))
 
 
 @hook(BaseTool, "arun")
@@ -224,7 +298,7 @@ async def _arun_tool(tools: Tools, original: Any, tool: BaseTool, tool_input: An
 
     if call.is_in_memory:
         return await run(outcome.value()) if (outcome := await tools.aadmit(call.step)).ok else call.result(outcome)
-    return call.result(await call.step.arun(record))
+    return call.result(await tools.acall(call.step, None, record))
 
 
 @contextlib.contextmanager

@@ -13,7 +13,7 @@ from agents.editor import ApplyPatchOperationType
 from agents.models import _openai_shared
 from agents.run import AgentRunner
 from agents.run_internal import agent_runner_helpers, run_loop, turn_preparation
-from agents.run_internal.tool_execution import normalize_shell_output
+from agents.run_internal.tool_execution import _FunctionToolBatchExecutor, normalize_shell_output
 from agents.tool import maybe_invoke_function_tool_failure_error_function, set_function_tool_failure_error_function
 from agents.tool_context import ToolContext
 from agents.tracing.provider import DefaultTraceProvider
@@ -96,6 +96,14 @@ for _name in "run", "run_streamed":
 @hook(agents.AgentBase, "get_all_tools")
 async def _get_all_tools(tools: Tools, original: Any, *args: Any, **kwargs: Any) -> list[Any]:
     return [_recorded(tools, tool) for tool in await original(*args, **kwargs)]
+
+
+@hook(_FunctionToolBatchExecutor, "execute")
+async def _execute_batch(tools: Tools, original: Any, batch: Any) -> Any:
+    """A replay must make the changes of `memory` tools in the same order."""
+    if any(tools.is_in_memory(each.function_tool.name) for each in batch.tool_runs):
+        batch.max_function_tool_concurrency = 1
+    return await original(batch)
 
 
 def _recorded(tools: Tools, tool: Any) -> Any:

@@ -32,6 +32,7 @@ from pydantic_ai.models.fallback import FallbackModel
 from pydantic_ai.models.openai import OpenAIChatModel
 from pydantic_ai.models.wrapper import WrapperModel
 from pydantic_ai.providers.openai import OpenAIProvider
+from pydantic_ai.tool_manager import ToolManager
 from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 from pydantic_core import to_jsonable_python
 
@@ -269,6 +270,12 @@ class _Backend(JournalCallableOperationBackend[None]):
         if (outcome := await step.arun(lambda _: body())).cause:
             raise outcome.cause
         return outcome.value()
+
+
+@hook(ToolManager, "is_sequential")
+def _is_sequential(tools: Tools, original: Any, manager: Any, call: ToolCallPart) -> Any:
+    """A replay must make the changes of `memory` tools in the same order."""
+    return tools.is_in_memory(call.tool_name) or original(manager, call)
 
 
 @dataclass

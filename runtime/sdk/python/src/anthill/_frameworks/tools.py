@@ -1,17 +1,18 @@
 """A framework's tool calls as steps."""
 
+import contextlib
 import functools
 import gc
 import json
 import re
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any, NoReturn, get_args
 
 from .._errors import NoEffect, PermanentError
 from .._options import Effect, ToolEffect
-from .._run import Run, scope
+from .._run import Run, open_steps, scope
 from .._steps import Args, Outcome, Step
 from .context import ContextChanges
 
@@ -90,8 +91,9 @@ class Tools:
         changes = ContextChanges(context)
 
         def run(args: Args) -> Any:
-            self._begin(step, changes)
-            return _with_changes(function(args), changes)
+            with self._watching(step, changes):
+                value = function(args)
+            return _with_changes(value)
 
         return self._restored(step, changes, step.run(run))
 
@@ -99,8 +101,9 @@ class Tools:
         changes = ContextChanges(context)
 
         async def run(args: Args) -> Any:
-            self._begin(step, changes)
-            return _with_changes(await function(args), changes)
+            with self._watching(step, changes):
+                value = await function(args)
+            return _with_changes(value)
 
         return self._restored(step, changes, await step.arun(run))
 
@@ -108,17 +111,29 @@ class Tools:
         """Pauses the job, because its replay cannot restore something."""
         self.run.pause(f"{why}, and submit the job again")
 
-    def _begin(self, step: Step, changes: ContextChanges) -> None:
+    @contextlib.contextmanager
+    def _watching(self, step: Step, changes: ContextChanges) -> Iterator[None]:
         if self._lost and step.effect != "read":
             raise _ContextLost(self._describe_lost())
-        changes.begin()
+        # A step that runs again keeps the changes of its earlier tries.
+        if not changes.has_begun:
+            changes.begin()
+        try:
+            yield
+        finally:
+            if changed := changes.end():
+                open_steps()[-1].changes = {_CONTEXT: changed, "at": time.time_ns()}
 
     def _restored(self, step: Step, changes: ContextChanges, outcome: Outcome) -> Outcome:
         if isinstance(outcome.cause, _ContextLost):
             self.pause(f"`{step.name}` did not run: {outcome.cause}; keep JSON values or annotated fields there")
-        if not outcome.ok or not outcome.text.startswith(f'{{"{_CONTEXT}":'):
+        if not changes.has_begun and outcome.ok and outcome.text.startswith(f'{{"{_ADMITTED}":'):
+            self.run.pause(f"`{step.name}` was recorded with the effect `memory`; restore that and resume the job")
+        if outcome.ok and outcome.text.startswith(f'{{"{_CONTEXT}":'):
+            record = outcome.value()
+            outcome = replace(outcome, text=json.dumps(record["value"]))
+        elif not (record := outcome.record.get("changes")):
             return outcome
-        record = outcome.value()
         # The context stays referenced, so that its `id` is not reused.
         _, times = self.state.setdefault((_CONTEXT, id(changes.context)), (changes.context, {}))
         # Parallel tools are replayed in any order, and an earlier value of a field must not replace a later one.
@@ -127,7 +142,7 @@ class Tools:
         if not changes.has_begun:
             lost = changes.restore(newer)
             self._lost += [f"`{name}`, which `{step.name}` has set in the run context," for name in lost]
-        return replace(outcome, text=json.dumps(record["value"]))
+        return outcome
 
     def _check_owner(self, name: str) -> None:
         """Rejects a call that may be another task's, if that task would have it approved and this one would not."""
@@ -153,18 +168,16 @@ class _ContextLost(NoEffect):
 
 
 def _admitted(step: Step, outcome: Outcome) -> Outcome:
-    """The record may also be bare arguments, or the tool's result if it had another effect when it ran."""
+    """The record has the tool's result instead if it had another effect when it ran."""
     if not outcome.ok:
         return outcome
-    value = outcome.value()
-    if isinstance(value, dict) and (_ADMITTED in value or value.keys() == step.args.keys()):
-        return replace(outcome, text=json.dumps(value.get(_ADMITTED, value)))
-    return replace(outcome, text=json.dumps(dict(step.args)))
+    args = value.get(_ADMITTED) if isinstance(value := outcome.value(), dict) else None
+    return replace(outcome, text=json.dumps(dict(step.args) if args is None else args))
 
 
-def _with_changes(value: Any, changes: ContextChanges) -> Any:
-    if (changed := changes.end()) or (isinstance(value, dict) and _CONTEXT in value):
-        return {_CONTEXT: changed, "at": time.time_ns(), "value": value}
+def _with_changes(value: Any) -> Any:
+    if (changes := open_steps()[-1].changes) or (isinstance(value, dict) and _CONTEXT in value):
+        return {_CONTEXT: {}, "at": 0, **(changes or {}), "value": value}
     return value
 
 
