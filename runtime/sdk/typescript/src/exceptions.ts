@@ -1,6 +1,6 @@
 // The recorded form of a step's error, from which a replay throws one of the same class.
 
-import { isDeepStrictEqual } from "node:util";
+import { inspect, isDeepStrictEqual } from "node:util";
 import { failures, NoEffectError, PauseError, StepError } from "./errors.js";
 import type { Result } from "./protocol.js";
 import type { Run } from "./run.js";
@@ -17,6 +17,8 @@ interface Recorded {
   classes: string[];
   /** Of an object that is not JSON, such as a response, only the numbers are recorded, because its text may contain credentials. */
   properties: { key: string; isSymbol?: true; enumerable: boolean; value?: unknown; error?: Recorded; numbers?: Fields }[];
+  /** By method: the class that defines it. */
+  methods?: Record<string, string>;
 }
 
 /** By error of a step: the changes that were recorded with it. */
@@ -38,16 +40,21 @@ export function restoreError(run: Run, result: Result, original?: unknown): Step
   const at = result.text.lastIndexOf(SEPARATOR);
   const plain = new StepError(at < 0 ? result : { ...result, text: result.text.slice(0, at) });
   if (at < 0) return plain;
+  let recorded: { error?: Recorded; changes?: unknown };
   try {
-    const recorded = JSON.parse(result.text.slice(at + SEPARATOR.length));
-    const error = recorded.error ? errorOf(run, recorded.error, original as Fields | undefined) : plain;
-    changesBefore.set(error, recorded.changes);
-    Object.defineProperty(error, "result", { value: plain.result }).message = plain.message;
-    failures.add(error);
-    return error as StepError;
+    recorded = JSON.parse(result.text.slice(at + SEPARATOR.length));
   } catch {
-    return plain;
+    // The daemon cuts a long failure of a write short.
+    if (original === undefined) throw (run.closed ??= new PauseError(`after a restart, a step's error was too large to be restored: ${plain.message.slice(0, 200)}`));
+    recorded = JSON.parse(recordError(original, {}).slice(SEPARATOR.length));
   }
+  const error = recorded.error ? errorOf(run, recorded.error, original as Fields | undefined) : plain;
+  changesBefore.set(error, recorded.changes);
+  if (!Object.hasOwn(error, "result")) Object.defineProperty(error, "result", { value: plain.result });
+  Object.defineProperty(error, "message", { value: plain.message, writable: true, configurable: true });
+  if (error.name === "Error") error.name = plain.name;
+  failures.add(error);
+  return error as StepError;
 }
 
 /** Stands in for a value that was not recorded. Reading anything but `known` fails or pauses the task, even if the handler catches the error. */
@@ -57,36 +64,66 @@ export function standIn(run: Run, reason: () => Error, known: object = {}): obje
   };
   // `await` and `console.log` only probe for the last two kinds.
   const isReadable = (key: string | symbol) => Object.hasOwn(known, key) || key === "then" || (typeof key === "symbol" && key !== Symbol.toPrimitive && key !== Symbol.iterator);
-  return new Proxy(known as Fields, { get: (target, key) => (isReadable(key) ? target[key] : fail()), ownKeys: fail });
+  return new Proxy(known as Fields, { get: (target, key) => (isReadable(key) ? target[key] : fail()), has: (target, key) => (isReadable(key) ? key in target : fail()), ownKeys: fail });
 }
 
 function recordOf(error: Fields, depth: number): Recorded {
   const prototypes = chainOf(Object.getPrototypeOf(error));
   const getters = prototypes.flatMap((each) => Object.entries(Object.getOwnPropertyDescriptors(each)).filter(([, { get }]) => get).map(([key]) => key));
+  const members = [...prototypes].reverse().flatMap((each) => Object.entries(Object.getOwnPropertyDescriptors(each)).map(([key, { value }]) => ({ key, value, owner: each.constructor.name })));
+  const isInherited = (key: string) => !(key in Error.prototype) && !getters.includes(key) && !Object.getOwnPropertyDescriptor(error, key)?.writable;
+  const methods = Object.fromEntries(members.filter(({ key, value }) => typeof value === "function" && isInherited(key)).map(({ key, owner }) => [key, owner]));
   // A StepError's result belongs to an inner step, and the outermost message is the failure's text.
-  const skipped: PropertyKey[] = depth === 0 ? ["stack", "message", "result"] : ["stack"];
+  const hasStepResult = error instanceof StepError && typeof error.result?.ok === "boolean";
+  const skipped: PropertyKey[] = ["stack", inspect.custom, ...(depth === 0 ? ["message"] : []), ...(depth === 0 && hasStepResult ? ["result"] : [])];
   const keys = [...new Set(["name", ...Reflect.ownKeys(error), ...getters])].filter((key) => !skipped.includes(key) && (typeof key === "string" || Symbol.keyFor(key)));
-  const properties = keys.filter((key) => key in error).map((key) => {
+  const properties = keys.filter((key) => key in error && !Object.hasOwn(methods, key)).map((key) => {
     const value = error[key];
     // The AI SDK tells its errors apart by registered symbols.
     const property = { ...(typeof key === "symbol" ? { key: Symbol.keyFor(key)!, isSymbol: true as const } : { key }), enumerable: Object.prototype.propertyIsEnumerable.call(error, key) };
     if (value === undefined || isJson(value, VALUE_LENGTH_MAX)) return { ...property, value };
     if (value instanceof Error && depth < CAUSES_MAX) return { ...property, error: recordOf(value as never, depth + 1) };
-    const isList = typeof value === "string" || Array.isArray(value) || ArrayBuffer.isView(value);
+    const isList = typeof value !== "object" || Array.isArray(value) || ArrayBuffer.isView(value);
     return { ...property, numbers: isList ? {} : Object.fromEntries(Object.entries(Object.getOwnPropertyDescriptors(value)).filter(([, field]) => Number.isFinite(field.value)).map(([name, field]) => [name, field.value])) };
   });
-  return { classes: namesOf(prototypes), properties };
+  return { classes: namesOf(prototypes), properties, methods };
 }
 
-function errorOf(run: Run, { classes, properties }: Recorded, original?: Fields): Error {
+function errorOf(run: Run, { classes, properties, methods = {} }: Recorded, original?: Fields): Error {
   const error = new Error("");
   if (original instanceof Error) Object.setPrototypeOf(error, Object.getPrototypeOf(original)).stack = original.stack;
   else adoptClass(error, classes);
+  const lost = (name: string) => new PauseError(`after a restart, \`${name}\` of a step's ${classes[0] ?? "error"} could not be restored; read it inside the step`);
+  const pause = (name: string) => {
+    throw (run.closed ??= lost(name));
+  };
+  const define = (key: PropertyKey, value: unknown, enumerable = false) => Object.defineProperty(error, key, { value, enumerable, writable: true, configurable: true });
+  const defineGetter = (key: PropertyKey, get: () => unknown, enumerable = false) => Object.defineProperty(error, key, { get, set: (value) => define(key, value, enumerable), enumerable, configurable: true });
+  for (const [name, owner] of Object.entries(methods)) {
+    defineGetter(name, () => {
+      // Only the original has the class's private fields.
+      if (original) return (original[name] as () => unknown).bind(original);
+      const prototype = chainOf(Object.getPrototypeOf(error)).find((each) => Object.hasOwn(each, name)) as Fields | undefined;
+      if (prototype?.constructor.name !== owner) return pause(name);
+      return (...args: unknown[]) => {
+        try {
+          return Reflect.apply(prototype[name] as () => unknown, error, args);
+        } catch (thrown) {
+          throw thrown instanceof TypeError && /private|Receiver must be/.test(thrown.message) ? pause(name) : thrown;
+        }
+      };
+    });
+  }
   for (const { key: text, isSymbol, enumerable, value: plain, error: cause, numbers } of properties) {
     const key = isSymbol ? Symbol.for(text) : text;
-    const lost = () => new PauseError(`after a restart, \`${text}\` of a step's ${classes[0] ?? "error"} could not be restored; read it inside the step`);
-    const value = original ? original[key] : cause ? errorOf(run, cause) : numbers ? standIn(run, lost, numbers) : plain;
-    Object.defineProperty(error, key, { value, enumerable, writable: true, configurable: true });
+    if (original || !numbers || Object.keys(numbers).length > 0) {
+      define(key, original ? original[key] : cause ? errorOf(run, cause) : numbers ? standIn(run, () => lost(text), numbers) : plain, enumerable);
+    } else {
+      // A stand-in would have another type than a text, a list or a function.
+      defineGetter(key, () => pause(text), enumerable);
+      // `console.log` would read `cause` and `errors`.
+      define(inspect.custom, () => `${error.name}: ${Object.getOwnPropertyDescriptor(error, "message")?.value ?? ""}`);
+    }
   }
   return error;
 }

@@ -5,6 +5,8 @@ import { scope, type OpenStep, type Run } from "./run.js";
 
 /** Starts the text that is recorded in place of a write's value that is too large or not JSON. */
 export const UNRECORDED = "The call succeeded, but anthill could not record its result: ";
+/** The daemon keeps 16,000 characters of a failed write, which must include the start of its record. */
+const FAILURE_LENGTH_MAX = 15_000;
 
 /** Announces a step, runs it unless the daemon has its result, and returns the recorded result. `thrown` is the error behind it, unless it is replayed. */
 export async function runStep<A>(run: Run, step: object, fn: (args: A, id: string) => unknown): Promise<Result & { thrown?: unknown }> {
@@ -34,7 +36,8 @@ export async function runStep<A>(run: Run, step: object, fn: (args: A, id: strin
       // An inner step that had no effect says nothing about this one.
       const unknown = !(error instanceof NoEffectError) || error instanceof StepError;
       // The error of a write with an unknown outcome is never replayed: a person or a repeat supplies its result.
-      outcome = { ok: false, text: messageOf(error) + (isRead || !unknown ? recordError(error, open.changes) : ""), unknown };
+      const record = isRead || !unknown ? recordError(error, open.changes) : "";
+      outcome = { ok: false, text: (record && !isRead ? messageOf(error).slice(0, FAILURE_LENGTH_MAX).replace(/[\uD800-\uDBFF]$/, "") : messageOf(error)) + record, unknown };
     }
     open.hasReturned = true;
     const recorded = await run.done(open, outcome).catch((error) => {

@@ -87,6 +87,45 @@ describe("errors and plain clients", { concurrency: 4 }, () => {
     assert.equal((await world.client.jobs.show(job)).status, "paused");
   });
 
+  it("keeps an error's own result, and names a plain one StepError", async (t) => {
+    const [job, seen] = await twice(t, "own-result", async (task) => {
+      const { name, result } = await failure(task, Object.assign(new Error("no"), { result: { code: 7 } }));
+      await task.step("next", () => 0, { effect: "read" });
+      return [name, result];
+    });
+    await world.result(job);
+    assert.deepEqual(seen, Array(2).fill(["StepError", { code: 7 }]));
+  });
+
+  class Private extends Error {
+    #code = 5;
+    code() {
+      return this.#code;
+    }
+  }
+  const fields = Object.fromEntries(Array.from({ length: 10 }, (_, index) => [`field${index}`, "x".repeat(1900)]));
+  const losses = {
+    text: [Object.assign(new Error("no"), { body: "x".repeat(3000) }), (error) => typeof error.body === "string"],
+    list: [new AggregateError([new Error("one")], "no"), (error) => Array.isArray(error.errors)],
+    method: [new ShopError("no"), (error) => error.isKnown?.()],
+    private: [new Private("no"), (error) => error instanceof Private && error.code() === 5],
+    record: [Object.assign(new Closed("no"), fields), (error) => error instanceof Closed, "write"],
+  };
+  for (const [part, [thrown, use, effect]] of Object.entries(losses)) {
+    it(`pauses a replay that uses an error's lost ${part}, but not one that logs the error`, async (t) => {
+      let logs = 0;
+      const [job, seen] = await twice(t, `lost-${part}`, async (task) => {
+        const error = await failure(task, thrown, effect);
+        await task.step("next", () => 0);
+        logs += Boolean(inspect(error) + String(error));
+        return Promise.resolve(error).then(use).catch(() => "swallowed");
+      });
+      const { detail } = await until(() => world.client.jobs.show(job).then((row) => (row.reason === "diverged" || row.status === "succeeded") && row));
+      assert.match(String(detail), /be restored/);
+      assert.deepEqual([seen[0], logs], [true, effect ? 1 : 2]);
+    });
+  }
+
   it("puts a write in doubt although a step within it had no effect", async (t) => {
     await world.serve(t, "inner", (task) => task.step("outer", () => task.step("inner", () => Promise.reject(new Closed("closed")))));
     const job = await world.submit("inner");
