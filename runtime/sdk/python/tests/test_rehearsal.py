@@ -173,3 +173,33 @@ def test_a_script_runs_its_own_job_and_continues_it_after_a_crash(anthill_config
     assert json.loads(script("order").stdout) == ["echo order", [], 1]
     assert (Path("sent").read_text(), len(world.log)) == ("echo order", 1)
     assert "JobError" in script("error").stderr
+
+
+def test_a_script_without_a_key_continues_its_abandoned_job_and_refuses_another(anthill_config):
+    Path("config.toml").write_text(f'serve.listen = "off"\ntelemetry.metrics_addr = "127.0.0.1:0"{anthill_config}')
+    crash = "if os.getenv('CRASH'):\n    Task.progress = lambda *_: os._exit(1)"
+    call = "worker.run_job('shop', sys.argv[1], model='mock/model')"
+    Path("script.py").write_text(f"import os\nfrom anthill import Task\n{crash}\n{WORKER}\nprint({call})")
+
+    def script(goal, **variables):
+        environment = {**os.environ, "ANTHILL_CONFIG": "config.toml", **variables}
+        command = [sys.executable, "script.py", goal]
+        return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120).stderr
+
+    script("order", CRASH="1")
+    assert "anthill job cancel job_" in script("other")
+    assert "continuing the unfinished job" in script("order")
+    assert Path("sent").read_text() == "echo order"
+    assert "anthill job why job_" in script("error")
+
+
+def test_a_rehearsal_uses_the_daemons_configuration(anthill_config, monkeypatch):
+    tables = '[serve]\nlisten = "bad"\n[policy] # rules\nself_approval = false\nfile = "rules.toml"\n[telemetry]'
+    Path("own").mkdir()
+    Path("own/config.toml").write_text(anthill_config + tables)
+    Path("own/rules.toml").write_text('default = "allow"')
+    monkeypatch.setenv("ANTHILL_CONFIG", "own/config.toml")
+    assert rehearse("worker.py", "ask", approve=True, at=[], model="mock/model").result[0] == "echo ask"
+    assert len(os.listdir("own")) == 2
+    with pytest.raises(RuntimeError, match=r"did not start.*unknown key `colour`"):
+        rehearse("worker.py", "any", config="colour = 1")

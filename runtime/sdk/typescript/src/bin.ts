@@ -1,6 +1,5 @@
 #!/usr/bin/env node
 
-import { readFileSync } from "node:fs";
 import { parseArgs } from "node:util";
 import { messageOf } from "./errors.js";
 import { rehearse } from "./testing.js";
@@ -15,7 +14,7 @@ usage: anthill-sdk rehearse SCRIPT --goal GOAL [OPTION...]
   --at STEP       kill after this step, by number or name; repeatable
   --approve       approve the first run's calls
   --ignore NAME   a variable that may be lost; repeatable
-  --config FILE   TOML for the daemon, such as its providers`;
+  --config FILE   TOML for the daemon; by default ANTHILL_CONFIG`;
 
 const [text, texts, flag] = [{ type: "string" }, { type: "string", multiple: true }, { type: "boolean" }] as const;
 
@@ -27,10 +26,10 @@ try {
     console[help ? "log" : "error"](USAGE);
     process.exit(help ? 0 : 2);
   }
+  if (config) process.env.ANTHILL_CONFIG = config;
   const { steps, kills } = await rehearse(command.length > 1 ? command : command[0], goal, {
     ...options,
     at: at?.map((step) => (/^\d+$/.test(step) ? Number(step) : step)),
-    config: config && readFileSync(config, "utf8").replace(/^\uFEFF/, ""),
   });
   console.log(`The job ends the same if its worker dies after its last step${kills.map((kill) => `, and after step ${kill} (\`${steps[kill - 1]}\`)`).join("")}.`);
 } catch (error) {

@@ -12,6 +12,9 @@ import { setTimeout as sleep } from "node:timers/promises";
 /** The configuration of a daemon that takes no fixed port. Only its owner can reach its socket, and so may approve. */
 export const PRIVATE_CONFIG = 'serve.listen = "off"\ntelemetry.metrics_addr = "127.0.0.1:0"\npolicy.self_approval = true\n';
 
+/** Kills a daemon when its own standard input closes. The next run would otherwise take that daemon for another's, and overlook an unfinished job. */
+const GUARD = 'process.stdin.resume().on("end", () => process.kill(Number(process.argv[1]), "SIGKILL"))';
+
 export type Stop = () => Promise<void>;
 
 /** Returns a function that signals a detached child's process group and waits for the child. The end of this process signals it too. */
@@ -39,12 +42,16 @@ export async function startDaemon(data: string, config: string | undefined, env:
   const file = join(directory, "anthill.toml");
   writeFileSync(file, config ?? "");
   const args = ["serve", "--json", "--data-dir", data, ...(config === undefined ? [] : ["--config", file])];
-  const child = spawn(process.env.ANTHILL_BIN || "anthill", args, { env, detached: true, stdio: ["ignore", "pipe", "inherit"] });
+  const child = spawn(process.env.ANTHILL_BIN || "anthill", args, { env, detached: true, stdio: ["ignore", "pipe", "pipe"] });
+  const guard = child.pid ? spawn(process.execPath, ["--eval", GUARD, String(child.pid)], { env: {}, detached: true, stdio: ["pipe", "ignore", "ignore"] }) : undefined;
+  child.on("exit", () => guard?.kill("SIGKILL"));
   const stop = own(child, "SIGTERM");
+  let log = "";
+  const logged = new Promise((resolve) => child.stderr.on("data", (text) => (process.stderr.write(text), (log = (log + text).slice(-2000)))).on("close", resolve));
   try {
     await once(child, "spawn").catch((cause) => Promise.reject(new Error("cannot run the `anthill` program; put it on PATH, or set ANTHILL_BIN", { cause })));
-    const { value: line = "{}" } = await createInterface(child.stdout)[Symbol.asyncIterator]().next();
-    if (!JSON.parse(line).ready) throw new Error(`the daemon did not start: ${line}`);
+    const { value: line = "" } = await createInterface(child.stdout)[Symbol.asyncIterator]().next();
+    if (!JSON.parse(line || "{}").ready) throw new Error(`the daemon did not start: ${line || (await logged, log.trim())}`);
     return stop;
   } catch (error) {
     await stop();

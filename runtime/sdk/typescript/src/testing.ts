@@ -4,13 +4,13 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { basename, dirname, join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { isDeepStrictEqual } from "node:util";
 import type { JobOptions } from "./api.js";
 import { Client, waitingFor } from "./client.js";
-import { own, PRIVATE_CONFIG, startDaemon, type Stop } from "./local.js";
+import { own, startDaemon, type Stop } from "./local.js";
 import type { Entry } from "./probe.js";
 
 export interface RehearsalOptions extends JobOptions {
@@ -22,7 +22,7 @@ export interface RehearsalOptions extends JobOptions {
   approve?: boolean;
   /** The variables that a crash may reset. */
   ignore?: string[];
-  /** TOML for the daemon, without `[serve]`, `[telemetry]` and `[policy]`. */
+  /** TOML for the daemon. Default: that in ANTHILL_CONFIG. */
   config?: string;
   /** Applies to each process. Default: 600. */
   timeoutSeconds?: number;
@@ -42,6 +42,10 @@ export class RehearsalError extends Error {
 
 /** Once a task of a job with this label starts again, the daemon serves it only from its record. */
 const LABEL = "anthill-rehearsal";
+/** By table: the setting that a rehearsal's daemon needs. */
+const SETTINGS = { serve: 'listen = "off"', telemetry: 'metrics_addr = "127.0.0.1:0"', policy: "self_approval = true" };
+/** The keys that those replace, and those by which it would act in place of the real daemon. */
+const OMITTED = /^(serve\.(listen|tls|triggers|webhooks)|telemetry\.metrics_addr|policy\.self_approval)[.=]/;
 const REMEDY = "declare it as `memory` if it changes nothing else, or return the change in its result";
 
 /**
@@ -49,7 +53,7 @@ const REMEDY = "declare it as `memory` if it changes nothing else, or return the
  * Only the first run calls models and tools. It is killed when its handler has returned.
  */
 export async function rehearse(worker: string | URL | string[], goal: string, options: RehearsalOptions = {}): Promise<Rehearsal> {
-  const { role, at, approve, ignore = [], config = "", timeoutSeconds = 600, ...spec } = options;
+  const { role, at, approve, ignore = [], config, timeoutSeconds = 600, ...spec } = options;
   const command = Array.isArray(worker) ? worker : [process.execPath, worker instanceof URL ? fileURLToPath(worker) : worker];
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("ANTHILL_")));
   const directory = mkdtempSync(join(tmpdir(), "anthill-"));
@@ -91,7 +95,8 @@ export async function rehearse(worker: string | URL | string[], goal: string, op
 
   let stopDaemon: Stop | undefined;
   try {
-    stopDaemon = await startDaemon(directory, PRIVATE_CONFIG + config, env);
+    const configFile = writeConfig(config, directory);
+    stopDaemon = await startDaemon(directory, undefined, { ...env, ANTHILL_CONFIG: configFile }).finally(() => rmSync(configFile));
     const first = await runWorker();
     if (!last(first, "memory")) throw new RehearsalError(`the first run did not end, so there is nothing to replay: ${last(first, "error")?.error}`);
     const steps = first.flatMap(({ step }) => step ?? []);
@@ -109,6 +114,37 @@ export async function rehearse(worker: string | URL | string[], goal: string, op
     await stopDaemon?.();
     rmSync(directory, { recursive: true, force: true });
   }
+}
+
+function writeConfig(config: string | undefined, directory: string): string {
+  const given = config === undefined && process.env.ANTHILL_CONFIG;
+  const text = withSettings(given ? readFileSync(given, "utf8").replace(/^\uFEFF/, "") : (config ?? ""));
+  const writeIn = (parent: string) => {
+    const file = join(parent, `.${basename(directory)}.toml`);
+    writeFileSync(file, text, { mode: 0o600, flag: "wx" });
+    return file;
+  };
+  try {
+    // Its paths are relative to its directory, which may be read-only.
+    return writeIn(given ? dirname(resolve(given)) : directory);
+  } catch {
+    return writeIn(directory);
+  }
+}
+
+/** Edits TOML by its lines, because Node cannot parse it. The daemon rejects a key that is left twice. */
+function withSettings(config: string): string {
+  const missing = new Map(Object.entries(SETTINGS));
+  let table = "";
+  const lines = config.split("\n").flatMap((line) => {
+    const bare = line.replace(/[\s"']/g, "");
+    const [, header = ""] = /^\[+([^\],]+)\]+(#.*)?$/.exec(bare) ?? [];
+    if (header) table = `${header}.`;
+    const setting = missing.get(header) ?? [];
+    missing.delete(header);
+    return OMITTED.test(header ? table : table + bare) ? [] : [line].concat(setting);
+  });
+  return [...[...missing].map(([name, setting]) => `${name}.${setting}`), ...lines].join("\n");
 }
 
 function last(log: Entry[], kind: keyof Entry): Entry | undefined {

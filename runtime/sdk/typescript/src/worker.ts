@@ -1,3 +1,4 @@
+import { createHash } from "node:crypto";
 import { once } from "node:events";
 import { resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -51,6 +52,8 @@ export interface RunJobOptions extends JobOptions {
 }
 
 const isRehearsed = Boolean(process.env.ANTHILL_REHEARSAL_LOG);
+/** Identifies the goal and the options of a job that `runJob` has submitted without an idempotency key. */
+const CALL_LABEL = "anthill-run-job";
 const JOB_POLL_MS = 200;
 /** How often a worker without a free slot asks for the tasks that it holds. The daemon reserves them for two seconds. */
 const HELD_POLL_MS = 500;
@@ -129,6 +132,7 @@ export class Worker {
   /**
    * Submits a job for one of this worker's roles, works until it has ended, and returns its result as text. It waits for approvals, and throws if the job
    * fails or pauses for another reason. Without a server or a key it uses the data directory's daemon, and runs one for the time of the call if there is none.
+   * A call that starts a daemon and has no idempotency key continues an unfinished job with the same goal and options, and throws if there is another.
    */
   async runJob(role: string, goal: string, { idempotencyKey, ...spec }: RunJobOptions = {}): Promise<string> {
     if (!this.#roles.has(role)) throw new RangeError(`the worker has no role \`${role}\`; add it with \`worker.role\``);
@@ -138,6 +142,8 @@ export class Worker {
     const options = { ...this.#options, server: socket ?? this.#options.server };
     const [worker, client, stop] = [new Worker(options), new Client(options), new AbortController()];
     for (const [name, each] of this.#roles) worker.#roles.set(name, each);
+    const digest = idempotencyKey ? undefined : digestOf([role, goal, spec]);
+    if (digest) spec.labels = { ...spec.labels, [CALL_LABEL]: digest };
     let stopDaemon: Stop | undefined;
     let running: Promise<void> | undefined;
     // The daemon may be another script's, and end with it.
@@ -148,8 +154,9 @@ export class Worker {
     try {
       // A worker would wait for a daemon that cannot be reached.
       await withDaemon(() => client.jobs.list({ pageSize: 1 }).next());
+      const abandoned = stopDaemon && (await this.#abandonedJob(client, digest));
       await new Promise<void>((onReady, reject) => (running = worker.run({ signal: stop.signal, onReady })).catch(reject));
-      const id = await client.jobs.submit({ name: role, ...spec, bundle: role, goal }, { idempotencyKey });
+      const id = abandoned ?? (await client.jobs.submit({ name: role, ...spec, bundle: role, goal }, { idempotencyKey }));
       for (let known: string[] = [], approvals; (approvals = await withDaemon(() => waitingFor(client, id))); known = approvals) {
         for (const each of approvals) if (!known.includes(each)) this.#log(`a call needs approval; see \`anthill approval show ${each}\``);
         await Promise.race([running, sleep(JOB_POLL_MS)]);
@@ -160,6 +167,22 @@ export class Worker {
       await running?.catch(() => {});
       await stopDaemon?.();
     }
+  }
+
+  /** Returns the unfinished job of an equal call. This worker would also resume any other, so that is an error. */
+  async #abandonedJob(client: Client, digest: string | undefined): Promise<string | undefined> {
+    let found: string | undefined;
+    // A filter by state would miss a job that the daemon is just resuming.
+    for await (const { job_id: id, status, bundle, goal, labels } of client.jobs.list()) {
+      const label = (labels as JobOptions["labels"])?.[CALL_LABEL];
+      if (!["running", "paused"].includes(status) || !this.#roles.has(String(bundle)) || !(digest || label)) continue;
+      if (found || label !== digest) {
+        throw new Error(`job ${id} of the role \`${bundle}\` is unfinished, with the goal ${JSON.stringify(goal.slice(0, 200))}; repeat the call that submitted it to continue it, or run \`anthill job cancel ${id}\``);
+      }
+      found = id;
+    }
+    if (found) this.#log(`continuing the unfinished job ${found}, which has the same goal and options`);
+    return found;
   }
 
   async #declare(signal: AbortSignal): Promise<void> {
@@ -283,4 +306,10 @@ export class Worker {
       return again;
     }, signal, this.#runs.size > 0 ? 2 : Infinity);
   }
+}
+
+/** Returns a digest of JSON that does not depend on the order of its keys. */
+function digestOf(value: unknown): string {
+  const sorted = (_: string, part: unknown) => (part?.constructor === Object ? Object.fromEntries(Object.entries(part).sort(([a], [b]) => (a < b ? -1 : 1))) : part);
+  return createHash("sha256").update(JSON.stringify(value, sorted)).digest("hex").slice(0, 32);
 }

@@ -1,5 +1,7 @@
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
@@ -45,6 +47,15 @@ describe("rehearse", { concurrency: 2 }, () => {
     await assert.rejects(rehearse([process.execPath, "--eval", "setInterval(() => {}, 1000)"], "goal", { timeoutSeconds: 0.2 }), /has not ended its job after 0.2 s/);
   });
 
+  it("uses the daemon's configuration, and reports an error in it", async (t) => {
+    const dir = directory(t);
+    writeFileSync(join(dir, "own.toml"), '[serve]\nlisten = "bad"\n[policy] # rules\nself_approval = false\nfile = "rules.toml"\n[telemetry]');
+    writeFileSync(join(dir, "rules.toml"), 'rules = [{ name = "no", tools = ["pay"], decision = "deny" }]');
+    const env = { ...process.env, ANTHILL_CONFIG: join(dir, "own.toml") };
+    await assert.rejects(run(process.execPath, [bin, "rehearse", script, "--goal", "configured"], { env }), { stderr: /the first run did not end.*StepError/ });
+    await assert.rejects(rehearse(script, "any", { config: "colour = 1" }), /did not start.*unknown key `colour`/);
+  });
+
   it("is a command, and needs the provider only once", async (t) => {
     const config = join(directory(t), "anthill.toml");
     writeFileSync(config, `models.providers.mock = { kind = "openai", base_url = "${mock.url}/v1" }\nmodels.prices."mock/*" = { usd_per_million_in = 1.0, usd_per_million_out = 1.0 }`);
@@ -58,6 +69,16 @@ describe("rehearse", { concurrency: 2 }, () => {
 
 describe("runJob", { concurrency: 2 }, () => {
   const start = (cwd, goal, env) => run(process.execPath, [script, goal], { cwd, env: { ANTHILL_BIN: process.env.ANTHILL_BIN, MOCK: mock.url, ...env } });
+  const stopped = (server) => until(() => once(connect(server).on("error", () => {}).end(), "connect").then(() => false, () => true));
+
+  it("continues an abandoned job without a key, and refuses another", async (t) => {
+    const dir = directory(t);
+    await assert.rejects(start(dir, "abandoned", { NO_KEY: "1", CRASH: "1" }), { signal: "SIGKILL" });
+    await stopped(join(dir, ".anthill/anthill.sock"));
+    await assert.rejects(start(dir, "other", { NO_KEY: "1" }), { stderr: /anthill job cancel job_/ });
+    assert.match((await start(dir, "abandoned", { NO_KEY: "1" })).stderr, /continuing the unfinished job/);
+    assert.equal(mock.log("abandoned").length, 1);
+  });
 
   it("starts and stops a daemon, and continues an interrupted job through an approval", async (t) => {
     const dir = directory(t);
@@ -72,7 +93,7 @@ describe("runJob", { concurrency: 2 }, () => {
     const first = await waiting({ ANTHILL_CONFIG: "own.toml" });
     first.running.child.kill("SIGINT");
     await assert.rejects(first.running, { signal: "SIGINT" });
-    await until(() => !existsSync(server));
+    await stopped(server);
     const second = await waiting();
     const { approvals, jobs } = new Client({ server });
     assert.equal((await all(jobs.list())).length, 1);

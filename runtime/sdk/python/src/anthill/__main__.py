@@ -1,8 +1,8 @@
 """`python -m anthill rehearse`."""
 
 import argparse
+import os
 import sys
-from pathlib import Path
 
 from ._errors import AnthillError
 from ._rehearsal import RehearsalFailed, rehearse
@@ -19,8 +19,10 @@ def main() -> None:
     command.add_argument("--at", action="append", metavar="STEP", help="kill after this step, by number or name")
     command.add_argument("--approve", action="store_true", help="approve the first run's calls")
     command.add_argument("--ignore", action="append", default=[], metavar="NAME", help="a variable or host to ignore")
-    command.add_argument("--config", type=Path, metavar="FILE", help="TOML for the daemon, such as its providers")
+    command.add_argument("--config", metavar="FILE", help="TOML for the daemon; by default ANTHILL_CONFIG")
     given = parser.parse_args()
+    if given.config:
+        os.environ["ANTHILL_CONFIG"] = given.config
     try:
         passed = rehearse(
             given.script,
@@ -29,7 +31,6 @@ def main() -> None:
             at=given.at and [int(step) if step.isdecimal() else step for step in given.at],
             approve=given.approve,
             ignore=given.ignore,
-            config=given.config.read_text("utf-8-sig") if given.config else "",
             model=given.model,
         )
     except (RehearsalFailed, AnthillError, OSError, RuntimeError, ValueError) as error:

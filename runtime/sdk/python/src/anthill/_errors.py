@@ -26,7 +26,8 @@ class JobError(Exception):
         self.job = job
 
     def __str__(self) -> str:
-        return f"job {self.job['job_id']} has the status {self.job['status']}: {self.job.get('detail')}"
+        job_id, status = self.job["job_id"], self.job["status"]
+        return f"job {job_id} has the status {status}: {self.job.get('detail')}; see `anthill job why {job_id}`"
 
 
 class PermanentError(Exception):

@@ -5,6 +5,7 @@ import difflib
 import itertools
 import json
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -28,6 +29,10 @@ Entry = dict[str, Any]
 # Once a task of a job with this label starts again, the daemon serves it only from its record.
 _LABEL = "anthill-rehearsal"
 _DIFF_LINES_MAX = 20
+# By table: the setting that a rehearsal's daemon needs.
+_SETTINGS = {"serve": 'listen = "off"', "telemetry": 'metrics_addr = "127.0.0.1:0"', "policy": "self_approval = true"}
+# The keys that those replace, and those by which it would act in place of the real daemon.
+_OMITTED = re.compile(r"(serve\.(listen|tls|triggers|webhooks)|telemetry\.metrics_addr|policy\.self_approval)[.=]")
 _REMEDY = "declare it as `memory` if it changes nothing else, or return the change in its result"
 
 
@@ -52,7 +57,7 @@ def rehearse(
     at: Collection[int | str] | None = None,
     approve: bool = False,
     ignore: Collection[str] = (),
-    config: str = "",
+    config: str | None = None,
     timeout: float = 600,
     **job: "Unpack[JobOptions]",
 ) -> Rehearsal:
@@ -61,15 +66,16 @@ def rehearse(
     `worker` is the path of a worker's script, or its command. Only the first run calls models and tools. It is killed
     when its handler has returned, and a replay is killed after each step in `at`, by number or name; by default after
     the middle one. `approve` approves the first run's calls. `ignore` names variables that a crash may reset, and hosts
-    that may get a request twice. `config` is TOML for the daemon, without `[serve]`, `[telemetry]` and `[policy]`.
-    `timeout` applies to each process.
+    that may get a request twice. `config` is TOML for the daemon, by default that in ANTHILL_CONFIG. `timeout`
+    applies to each process.
     """
+    __tracebackhide__ = True
     command = [sys.executable, os.fspath(worker)] if isinstance(worker, str | os.PathLike) else list(worker)
     environment = {name: value for name, value in os.environ.items() if not name.startswith("ANTHILL_")}
-    config = f"{_local.PRIVATE_CONFIG}{config}"
     with (
         tempfile.TemporaryDirectory(prefix="anthill-") as directory,
-        _local.daemon(Path(directory), config, environment),
+        _config_file(config, directory) as file,
+        _local.daemon(Path(directory), None, {**environment, "ANTHILL_CONFIG": file}),
         Client(server := os.path.join(directory, "anthill.sock")) as client,
     ):
         runs = _Runs(command, {**environment, "ANTHILL_SERVER": server}, Path(directory), client, timeout)
@@ -88,6 +94,36 @@ def rehearse(
         return Rehearsal(_last(first, "result")["result"], steps, kills)
 
 
+@contextlib.contextmanager
+def _config_file(config: str | None, directory: str) -> Iterator[str]:
+    if config is None and (given := os.environ.get("ANTHILL_CONFIG")):
+        config = Path(given).read_text("utf-8-sig")
+        # Its paths are relative to its directory.
+        if os.access(parent := Path(given).absolute().parent, os.W_OK):
+            directory = str(parent)
+    handle, file = tempfile.mkstemp(".toml", ".anthill-rehearsal-", directory)
+    try:
+        with open(handle, "w", encoding="utf-8") as opened:
+            opened.write(_with_settings(config or ""))
+        yield file
+    finally:
+        os.remove(file)
+
+
+def _with_settings(config: str) -> str:
+    """Edits TOML by its lines, because Python 3.10 cannot parse it. The daemon rejects a key that is left twice."""
+    lines, table, missing = [], "", dict(_SETTINGS)
+    for line in config.split("\n"):
+        bare = re.sub(r"""[\s"']""", "", line)
+        if header := re.fullmatch(r"\[+([^],]+)]+(#.*)?", bare):
+            table = f"{header[1]}."
+        if not _OMITTED.match(table if header else table + bare):
+            lines.append(line)
+        if header and header[1] in missing:
+            lines.append(missing.pop(header[1]))
+    return "\n".join([*(f"{name}.{setting}" for name, setting in missing.items()), *lines])
+
+
 class _Runs:
     """Runs the worker's processes, one at a time, and returns their logs."""
 
@@ -102,6 +138,7 @@ class _Runs:
         self._job_id = ""
 
     def first(self, submit: Callable[[list[str]], str], approve: bool) -> list[Entry]:
+        __tracebackhide__ = True
         with self._process(None) as (ticks, read):
             for _ in ticks:
                 if not self._job_id and (connected := _last(read(), "roles")):

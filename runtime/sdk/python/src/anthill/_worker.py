@@ -3,6 +3,8 @@
 import asyncio
 import contextlib
 import functools
+import hashlib
+import json
 import os
 import signal
 import sys
@@ -25,7 +27,7 @@ from ._role import Role
 from ._run import Run
 from ._steps import log, present
 from ._threads import spawn, start
-from ._wire import decode
+from ._wire import decode, encode
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -34,6 +36,8 @@ if TYPE_CHECKING:
 _HELD_POLL_SECONDS = 0.5
 # The longest time between two checks of whether the job of a waiting handler has ended.
 _JOB_CHECK_SECONDS_MAX = 30
+# Identifies the goal and the options of a job that `run_job` has submitted without an idempotency key.
+_CALL_LABEL = "anthill-run-job"
 
 Handler = TypeVar("Handler", bound=Callable[..., Any])
 
@@ -169,7 +173,8 @@ class Worker:
 
         If no daemon is named and none runs on the data directory, one runs for the time of this call. It waits for
         approvals, and raises JobError if the job fails or pauses for another reason. After a crash, a call with the
-        same `idempotency_key` continues the same job. A worker runs only once.
+        same `idempotency_key` continues the same job. Without a key, a call that starts its own daemon continues an
+        unfinished job with the same goal and options, and raises RuntimeError if there is another. A worker runs once.
         """
         if role not in self._roles:
             raise ValueError(f"the worker has no role `{role}`; add it with `@worker.role({role!r})`")
@@ -179,13 +184,18 @@ class Worker:
             self.run()
             sys.exit()
         server = self._transport.server
-        with daemon_if_needed(server, self._has_default_server), Client(server, self._key) as client:
+        call = json.dumps(decode(encode([role, goal, present(**job)])), sort_keys=True)
+        digest = None if idempotency_key else hashlib.sha256(call.encode()).hexdigest()[:32]
+        if digest:
+            job["labels"] = {**(job.get("labels") or {}), _CALL_LABEL: digest}
+        with daemon_if_needed(server, self._has_default_server) as own, Client(server, self._key) as client:
+            job_id = self._abandoned_job(client, digest) if own else None
             running = spawn(self.run)
             try:
                 wait([running, self._connected], return_when="FIRST_COMPLETED")
                 if running.done():
                     running.result()
-                job_id = client.submit(role, goal, idempotency_key=idempotency_key, **job)
+                job_id = job_id or client.submit(role, goal, idempotency_key=idempotency_key, **job)
                 return client._output(job_id, _wait_through_approvals(client, job_id))
             finally:
                 self.stop()
@@ -193,6 +203,26 @@ class Worker:
                 for run in list(self._runs.values()):
                     run.end()
                 wait([running])
+
+    def _abandoned_job(self, client: Client, digest: str | None) -> str | None:
+        """Returns the unfinished job of an equal call. This worker would also resume any other, so that is an error."""
+        found = None
+        # A filter by state would miss a job that the daemon is just resuming.
+        for job in client.jobs(limit=None):
+            job_id, label = job["job_id"], (job.get("labels") or {}).get(_CALL_LABEL)
+            if job["status"] not in ("running", "paused") or job.get("bundle") not in self._roles:
+                continue
+            if not digest and not label:
+                continue
+            if found or label != digest:
+                raise RuntimeError(
+                    f"job {job_id} of the role `{job['bundle']}` is unfinished, with the goal {job['goal']!r:.200}; "
+                    f"repeat the call that submitted it to continue it, or run `anthill job cancel {job_id}`"
+                )
+            found = job_id
+        if found:
+            log.warning("continuing the unfinished job %s, which has the same goal and options", found)
+        return found
 
     def stop(self) -> None:
         """Starts a drain: the worker takes no more tasks. Any thread may call it."""
