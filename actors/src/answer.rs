@@ -1,6 +1,6 @@
 //! Parses a model's answer into a value that satisfies a contract.
 //!
-//! Models wrap JSON in code fences, reasoning and pleasantries, and write drafts before it. [`objects`] finds all
+//! Models wrap JSON in code fences, reasoning and pleasantries, and write drafts before it. [`objects()`] finds all
 //! candidate objects, and the last one that matches the contract's schema is used, so a draft never wins over a later
 //! revision. If none matches, the violations of the last candidate are reported, so that each error points to a
 //! location in the answer.

@@ -83,7 +83,7 @@ impl KnowledgeHandle {
     }
 
     /// Spawns the actor for this handle without a supervisor, for a command that runs without a node. It stops with its
-    /// runtime, or on [`KnowledgeHandle::stop`].
+    /// runtime, or when the returned cell is stopped.
     pub async fn spawn(
         &self,
         arguments: KnowledgeArguments,

@@ -6,7 +6,7 @@
 //! - Invariants: the handler never waits, because starts, stops and timers run in linked tasks; a child is restarted
 //!   only after its task has finished; no child outlives its supervisor.
 //!
-//! [`SupervisorMachine`](crate::strategy::SupervisorMachine) makes all decisions, and this module performs them. The ordered shutdown runs
+//! [`SupervisorMachine`] makes all decisions, and this module performs them. The ordered shutdown runs
 //! in `post_stop`, so that it applies however the actor is stopped; ractor itself would kill the children. If the
 //! supervisor is killed, ractor kills all linked actors, and the linked tasks are aborted.
 

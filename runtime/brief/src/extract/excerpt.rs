@@ -17,7 +17,7 @@ use crate::check::CLAIM_BYTES_MAX;
 const SEQUEL_BYTES_MAX: usize = 300;
 /// Maximum number of `TextPiece`s that an excerpt includes after its main one.
 const SEQUEL_PIECES_MAX: usize = 6;
-/// Maximum bytes of a sentence that an excerpt includes because it lies between the main piece and a block of code.
+/// Maximum bytes of a sentence that an excerpt includes because it is between the main piece and a block of code.
 const BRIDGE_BYTES_MAX: usize = 200;
 /// Maximum distance, in `TextPiece`s, between a sentence and a field such as `Default: 30` that belongs to it.
 const FIELD_DISTANCE_MAX: usize = 4;

@@ -196,7 +196,7 @@ fn interleave_parts(candidates: Vec<ScoredExcerpt>) -> Vec<ScoredExcerpt> {
     numbered.into_iter().map(|(_, candidate)| candidate).collect()
 }
 
-/// Lets the strategy pick a sentence near the best match, and moves that sentence to the front.
+/// Moves the sentence that the strategy picks near the best match to the front.
 ///
 /// The sentence inherits the best match's ranking evidence, because it may share no word with the question. Only the last
 /// match is dropped to make room for it, so that trying a strategy on the wrong kind of document does not lose the answer.

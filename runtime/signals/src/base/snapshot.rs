@@ -2,7 +2,7 @@
 //!
 //! Tasks finish in any order, and other jobs learn concurrently. A job is reproducible only if all its tasks read the
 //! same knowledge, even after a crash. A snapshot is therefore a pinned version of the replica (see
-//! [`UndoLog`](crate::facts::replica::UndoLog)), and copies nothing. Revocations and observed harm apply at once,
+//! [`UndoLog`]), and copies nothing. Revocations and observed harm apply at once,
 //! regardless of the snapshot.
 //!
 //! Trust and pooling are estimated from all evidence ([`BeliefCache`]). Once there is much evidence, successive snapshots

@@ -11,7 +11,7 @@
 //! would forward the value without them under the same stamp, and a newer node would take the two values for
 //! equivocation (two values under one stamp).
 //!
-//! Kinds 7 to 254 permanently share one form ([`ExtensionFact`](crate::facts::fact::ExtensionFact)), which does not refer to the
+//! Kinds 7 to 254 permanently share one form ([`ExtensionFact`]), which does not refer to the
 //! header's indexes. An older release merges, stores and forwards such facts unread, and can read them from its rows
 //! after an upgrade. Their content is validated when it is read, never when it arrives, so that all releases hold the
 //! same facts.
