@@ -66,15 +66,12 @@ impl FailureIndex {
     }
 
     fn record_step(&mut self, job: &JobState, step: &StepRecord, position: usize) {
-        let message = step.details.as_ref().and_then(|details| details.failure.as_ref());
-        let (StepKind::Tool { call_id, tool, .. }, Some(message)) = (&step.kind, message) else {
+        let StepKind::Tool { tool, ok, .. } = &step.kind else {
             return;
         };
-        let is_decided = job.calls.get(*call_id).is_some_and(|call| {
-            call.state == CallState::Denied && (call.rule.is_some() || call.settled_by.is_some())
-        });
-        // A denied call is not a failure, except in a table job, where it leaves the row incomplete.
-        if !is_decided || job.table().is_some() {
+        if *ok {
+            self.forget_retried(job, tool, step, position);
+        } else if let Some(message) = counted_failure(job, step) {
             let failures = self.tools.entry(tool.clone()).or_default();
             failures.calls += 1;
             failures
@@ -82,6 +79,40 @@ impl FailureIndex {
                 .entry(position)
                 .or_insert_with(|| (0, message.clone()))
                 .0 += 1;
+        }
+    }
+
+    /// Removes the failures of a call whose retry, `step`, has succeeded.
+    fn forget_retried(&mut self, job: &JobState, tool: &str, step: &StepRecord, position: usize) {
+        let Some(failures) = self.tools.get_mut(tool) else {
+            return;
+        };
+        let Some((calls, first_message)) = failures.by_task.get_mut(&position) else {
+            return;
+        };
+        let steps = job.tasks[position].current_steps().iter().rev();
+        let mut succeeded = BTreeSet::new();
+        let mut retried = 0;
+        for earlier in steps.filter(|earlier| earlier.seq < step.seq) {
+            match (&earlier.kind, counted_failure(job, earlier)) {
+                (StepKind::Tool { ok: true, .. }, _) => drop(succeeded.insert(earlier.request)),
+                (StepKind::Tool { tool: name, .. }, Some(message))
+                    if name == tool && !succeeded.contains(&earlier.request) =>
+                {
+                    if earlier.request == step.request {
+                        retried += 1;
+                    } else {
+                        first_message.clone_from(message);
+                    }
+                }
+                _ => {}
+            }
+        }
+        let retried = u64::min(retried, *calls);
+        *calls -= retried;
+        failures.calls -= retried;
+        if *calls == 0 {
+            failures.by_task.remove(&position);
         }
     }
 
@@ -131,6 +162,19 @@ impl FailureIndex {
         }
         (!failure.is_empty()).then(|| Box::new(failure))
     }
+}
+
+/// Returns the error of a failed tool call. A denied call is not a failure, except in a table job, where it leaves the
+/// row incomplete.
+fn counted_failure<'a>(job: &JobState, step: &'a StepRecord) -> Option<&'a String> {
+    let StepKind::Tool { call_id, .. } = step.kind else {
+        return None;
+    };
+    let message = step.details.as_ref()?.failure.as_ref()?;
+    let is_decided = job.calls.get(call_id).is_some_and(|call| {
+        call.state == CallState::Denied && (call.rule.is_some() || call.settled_by.is_some())
+    });
+    (!is_decided || job.table().is_some()).then_some(message)
 }
 
 impl JobState {
