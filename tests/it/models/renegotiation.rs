@@ -51,7 +51,7 @@ fn each_rejected_field_costs_one_request_and_is_remembered() {
         for text in [rig.run().ok(), rig.command(&["job", "show", "job_"]).ok()] {
             let warnings: Vec<&str> = text.lines().filter(|line| line.contains("warning")).collect();
             let [warning] = warnings[..] else { panic!("{text}") };
-            assert_mentions(warning, &["`fake/m` rejected `temperature`"]);
+            assert_mentions(warning, &["`fake/m` does not accept `temperature`"]);
         }
         let calls = rig.server.calls();
         let rejected: Vec<bool> = calls.iter().map(|call| objection(call).is_some()).collect();

@@ -16,7 +16,7 @@ pub enum ModelWarning {
         /// The model.
         model: ModelName,
     },
-    /// The server rejected a setting, so the request was sent without it.
+    /// The model or its protocol does not accept a setting, so the request was sent without it.
     SettingDropped {
         /// The model.
         model: ModelName,
@@ -54,7 +54,7 @@ impl fmt::Display for ModelWarning {
             Self::SettingDropped { model, setting } => {
                 write!(
                     f,
-                    "`{model}` rejected `{setting}`, so requests were sent without it"
+                    "`{model}` does not accept `{setting}`, so requests were sent without it"
                 )
             }
             Self::FellBack { from, to } => {
