@@ -115,6 +115,9 @@ pub enum AgentEvent {
         body: Blob,
         /// The lessons that the agent proposes.
         lessons: Vec<Proposal>,
+        /// A program's changes to the task's copy of the workspace. They are journaled with the version, because a program
+        /// that runs again would repeat them.
+        edit: Option<Box<Blob>>,
     },
     /// The agent has reviewed the newest version and is done.
     Reviewed { review: Review },

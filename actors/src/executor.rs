@@ -22,6 +22,7 @@ use anthill_contracts::labels;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::guards::{CallObserver, GuardDecision, Guards};
 use anthill_contracts::ports::tool::{ToolCall, ToolContext, ToolOutput, Toolbox, WriteOutcome, WriteStep};
+use anthill_contracts::ports::workspace::{Workspace, WorkspaceCommandConfig};
 use anthill_otp::mailbox::{
     Envelope, Mailbox, MailboxBounds, MailboxError, MailboxPermit, RestartableMailbox,
 };
@@ -127,6 +128,15 @@ impl ExecutorHandle {
         let tool = call.tool.clone();
         let asked = self.request(context, call).await;
         asked.unwrap_or_else(|_| ToolOutput::unknown(format!("the tool `{tool}` crashed")))
+    }
+
+    /// Returns a workspace without files.
+    pub(crate) fn empty_workspace(&self) -> Result<Arc<dyn Workspace>, AgentFailure> {
+        let arguments = self.arguments.get();
+        let arguments = arguments.ok_or_else(|| AgentFailure::defect("the executor has not started"))?;
+        arguments
+            .toolbox
+            .workspace(&[], WorkspaceCommandConfig::default())
     }
 
     /// Waits for a slot in the pool for bundle tools. Returns `None` if the executor has not started.

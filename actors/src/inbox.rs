@@ -26,9 +26,11 @@ use tokio::sync::{Notify, SetOnce};
 use crate::agent::AgentEvent;
 
 mod listener;
+mod report;
 
 pub use listener::Listener;
-pub(crate) use listener::{NOT_UTF8, run_filter};
+pub(crate) use listener::{NOT_UTF8, parse_endpoint_call, run_filter};
+pub(crate) use report::{LOAD_SESSION, REPORTED_KEY, RESTORE_REQUEST, SAVE_SESSION, StepReport};
 
 /// Maximum number of queued requests. One extra request is accepted if an unfinished exclusive step needs it to proceed. One
 /// `fail` request is always accepted.
@@ -64,6 +66,8 @@ pub struct TaskInbox {
     lease_time: Option<Duration>,
     /// Whether an in-process agent serves this inbox.
     pub(crate) is_local: bool,
+    /// Whether a coding agent serves this inbox.
+    pub(crate) is_coding_agent: bool,
     clock: Arc<dyn Clock>,
 }
 
@@ -89,11 +93,17 @@ struct TaskInboxState {
     is_suspended: bool,
 }
 
+/// The parts of a request that are not in its line.
+#[derive(Default)]
+struct InboxPayload {
+    /// The conversation of a model endpoint call. It is too long to encode and parse again.
+    items: Vec<String>,
+    report: Option<Box<StepReport>>,
+}
+
 struct InboxRequest {
     line: Vec<u8>,
-    /// The conversation of a model endpoint call. It is separate from `line` because it is too long to encode and parse
-    /// again.
-    items: Vec<String>,
+    payload: InboxPayload,
     kind: InboxRequestKind,
     /// The path of the steps that enclose the request.
     path: String,
@@ -170,7 +180,7 @@ impl TaskInbox {
         let state = TaskInboxState {
             current: Some(InboxRequest {
                 line: Vec::new(),
-                items: Vec::new(),
+                payload: InboxPayload::default(),
                 kind: InboxRequestKind::Other,
                 path: String::new(),
                 deltas: None,
@@ -187,7 +197,15 @@ impl TaskInbox {
             description,
             lease_time,
             is_local: false,
+            is_coding_agent: false,
             clock,
+        }
+    }
+
+    pub(crate) fn for_coding_agent(clock: Arc<dyn Clock>) -> Self {
+        Self {
+            is_coding_agent: true,
+            ..Self::new(None, clock)
         }
     }
 
@@ -234,23 +252,23 @@ impl TaskInbox {
         message: &ProgramMessage,
         deltas: Option<DeltaSink>,
     ) -> Result<ResponseSlot, UserError> {
-        self.push_with(message, Vec::new(), deltas)
+        self.push_with(message, InboxPayload::default(), deltas)
     }
 
     fn push_with(
         &self,
         message: &ProgramMessage,
-        items: Vec<String>,
+        payload: InboxPayload,
         deltas: Option<DeltaSink>,
     ) -> Result<ResponseSlot, UserError> {
         let line = serde_json::to_vec(message).map_err(|error| UserError::new(&codes::DEFECT, error))?;
-        self.push_line(line, items, Some(message), deltas)
+        self.push_line(line, payload, Some(message), deltas)
     }
 
     fn push_line(
         &self,
         line: Vec<u8>,
-        items: Vec<String>,
+        payload: InboxPayload,
         program_message: Option<&ProgramMessage>,
         deltas: Option<DeltaSink>,
     ) -> Result<ResponseSlot, UserError> {
@@ -276,7 +294,7 @@ impl TaskInbox {
         let bytes: usize = state
             .queue
             .iter()
-            .map(|request| request.line.len() + request.items.iter().map(String::len).sum::<usize>())
+            .map(|request| request.line.len() + request.payload.items.iter().map(String::len).sum::<usize>())
             .sum();
         let is_full = state.queue.len() >= QUEUED_MAX + usize::from(unblocks)
             || bytes > QUEUED_BYTES_MAX * (1 + usize::from(unblocks));
@@ -292,7 +310,7 @@ impl TaskInbox {
         let slot = ResponseSlot::default();
         state.queue.push_back(InboxRequest {
             line,
-            items,
+            payload,
             kind,
             path,
             deltas,
@@ -309,7 +327,10 @@ impl TaskInbox {
         let items = question.raw.as_mut().map(|raw| std::mem::take(&mut raw.items));
         let slot = self.push_with(
             &ProgramMessage::Ask(Box::new(question)),
-            items.unwrap_or_default(),
+            InboxPayload {
+                items: items.unwrap_or_default(),
+                report: None,
+            },
             Some(deltas),
         );
         Box::pin(async move { extract_reply(slot?.wait().await.clone()?.as_deref()) })
@@ -354,7 +375,7 @@ impl TaskInbox {
     pub(crate) fn endpoint_items(&self) -> Option<Vec<String>> {
         let state = self.lock();
         let request = state.current.as_ref().filter(|request| request.deltas.is_some());
-        request.map(|request| request.items.clone())
+        request.map(|request| request.payload.items.clone())
     }
 
     /// Detaches the current request, so that later ones can be handled before it is answered.

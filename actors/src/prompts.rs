@@ -52,6 +52,10 @@ pub use pages::prompt_tokens_max;
 pub use signals::{chosen_strategies, signal_lines};
 pub(crate) use turns::starts_new_conversation;
 
+/// Maximum number of delegates whose descriptions are shown in full, and the total length for any larger number.
+const DESCRIBED_ROLES_MAX: usize = 8;
+const DESCRIPTIONS_CHARS_MAX: usize = 8000;
+
 /// A unit of work for a model: the data that all of an agent's requests share.
 #[derive(Debug, Clone)]
 pub struct WorkOrder {
@@ -189,10 +193,21 @@ impl WorkOrder {
         }
         let delegates = self.roles.bundle().delegates_of(&self.role.name);
         if tool.name == DELEGATE && (delegates.len() > 1 || !self.roles.is_v1()) {
+            // The descriptions of a large collection must leave room for the task.
+            let is_large = delegates.len() > DESCRIBED_ROLES_MAX && !self.roles.is_v1();
+            let chars_max = if is_large {
+                (DESCRIPTIONS_CHARS_MAX / delegates.len()).max(40)
+            } else {
+                usize::MAX
+            };
             for role in delegates.iter().filter_map(|name| self.roles.get(name)) {
+                let description = match &role.spec.description {
+                    long if long.len() > chars_max => &shorten(long, chars_max),
+                    short => short,
+                };
                 offered
                     .description
-                    .extend([" Role `", &role.name, "`: ", &role.spec.description]);
+                    .extend([" Role `", &role.name, "`: ", description]);
             }
         }
         if tool.name == DELEGATE && !delegates.is_empty() && !self.roles.is_v1() {
@@ -208,22 +223,9 @@ impl WorkOrder {
     /// Adds instructions that list the writes that earlier attempts have already made.
     #[must_use]
     pub fn with_earlier_effects(self, effects: &[EarlierEffect]) -> Self {
-        const EFFECTS_MAX: usize = 50;
-        const CHARS_MAX: usize = 500;
-        if effects.is_empty() {
+        let Some(done) = describe_effects(effects) else {
             return self;
-        }
-        let omitted = effects.len().saturating_sub(EFFECTS_MAX);
-        let lines = effects[omitted..].iter().map(|effect| {
-            let [args, result] =
-                [&effect.args.to_string(), &effect.result].map(|text| shorten(text, CHARS_MAX));
-            format!("{} {args} returned: {result}", effect.name)
-        });
-        let more = (omitted > 0).then(|| format!("({omitted} earlier calls are not listed)"));
-        let list = fence::wrap(&more.into_iter().chain(lines).collect::<Vec<_>>().join("\n"));
-        let done = format!(
-            "Earlier attempts have already made these calls, which took effect. Do not make them again:\n{list}"
-        );
+        };
         let lines: Vec<String> = self.instructions.into_iter().chain([done]).collect();
         Self {
             instructions: Some(lines.join("\n")),
@@ -366,6 +368,25 @@ impl WorkOrder {
     pub fn into_prompts(self) -> Result<Prompts, AgentFailure> {
         Prompts::new(self)
     }
+}
+
+/// Lists the writes that earlier attempts have already made, for a prompt.
+pub(crate) fn describe_effects(effects: &[EarlierEffect]) -> Option<String> {
+    const EFFECTS_MAX: usize = 50;
+    const CHARS_MAX: usize = 500;
+    if effects.is_empty() {
+        return None;
+    }
+    let omitted = effects.len().saturating_sub(EFFECTS_MAX);
+    let lines = effects[omitted..].iter().map(|effect| {
+        let [args, result] = [&effect.args.to_string(), &effect.result].map(|text| shorten(text, CHARS_MAX));
+        format!("{} {args} returned: {result}", effect.name)
+    });
+    let more = (omitted > 0).then(|| format!("({omitted} earlier calls are not listed)"));
+    let list = fence::wrap(&more.into_iter().chain(lines).collect::<Vec<_>>().join("\n"));
+    Some(format!(
+        "Earlier attempts have already made these calls, which took effect. Do not make them again:\n{list}"
+    ))
 }
 
 impl RequestBuilder for Prompts {

@@ -75,6 +75,7 @@ mod tool_calls;
 mod transcript;
 
 pub use crate::step_loop::{AgentAnswer, POST_ARTIFACT};
+pub(crate) use program_steps::{recorded_step_call, recorded_tool_call};
 pub use recording::Recording;
 pub use transcript::{AgentHistory, replay};
 

@@ -33,7 +33,7 @@ use anthill_contracts::ports::native::{
 use anthill_contracts::ports::program::ProgramIoFormat;
 use anthill_contracts::ports::sources::{DocumentListing, InputSources};
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput, ToolSpec};
-use anthill_contracts::ports::workspace::Workspace;
+use anthill_contracts::ports::workspace::{ProgramSite, Workspace};
 use anthill_contracts::trace::TraceParent;
 use futures::future::BoxFuture;
 use serde_json::Value;
@@ -54,6 +54,7 @@ pub use peers::{PeerContext, Statement, describe_verification};
 pub use rejected_work::RejectedWork;
 
 mod call;
+mod coding_agent;
 mod peers;
 pub(crate) mod program;
 mod rejected_work;
@@ -149,6 +150,8 @@ pub struct WorkerBehavior {
     inputs: OnceLock<WorkerInputs>,
     /// The task's files, if the job has a workspace. Set by [`Behavior::prepare`].
     workspace: OnceLock<Arc<dyn Workspace>>,
+    /// The directories of the role's program, if its changes are collected when it finishes.
+    site: OnceLock<Arc<dyn ProgramSite>>,
     /// The documents that the agent has at least partly seen through its tools.
     opened: Mutex<BTreeSet<String>>,
     repairs: Mutex<repairs::ToolRepairs>,
@@ -290,8 +293,10 @@ impl Behavior for WorkerBehavior {
                 }
             };
             let material = composition.material();
-            let started = self.start_program(ports, &role, &material).await?;
             let node = self.node_with_instructions(ports).await?;
+            let started = self
+                .start_program(ports, (&role, &node), &material, target.as_ref())
+                .await?;
             // An attempt prepares only once, and a second preparation would produce the same value.
             let gather = |tools| {
                 let role = Arc::clone(&role);
@@ -313,15 +318,11 @@ impl Behavior for WorkerBehavior {
                 Some(rejected) => rejected.turns(ports).await?,
                 None => Vec::new(),
             };
-            let spec = &self.task.spec;
-            let order = WorkOrder::new(spec, &ports.roles, &role, material)
-                .for_worker(spec, &node, &ports.tools)
-                .with_objections(&self.task.objections)
-                .with_objections(self.task.history.prior_violations())
-                .with_earlier_effects(&load_earlier_effects(ports, &self.task.effects).await?)
-                .with_target(target.as_ref())
+            let order = self
+                .work_order(ports, (&role, &node), material, target.as_ref())
+                .await?;
+            let order = order
                 .with_earlier_turns(earlier)
-                .with_signals(self.task.receipt.as_ref())
                 .with_window_limit(&*ports.models)
                 .with_degradation(self.task.degradation);
             let prompts = order.into_prompts()?;
@@ -426,16 +427,22 @@ impl Behavior for WorkerBehavior {
                 version,
                 body,
                 mut lessons,
+                ..
             } = news
             else {
                 return news;
             };
             lessons.extend(self.tool_lessons(&ports.roles));
+            let edit = match program::take_changes(self.site.get()).await {
+                Ok(edit) => edit,
+                Err(failure) => return AgentEvent::Failed { failure },
+            };
             match ports.blackboard.post(version).await {
                 Ok(version) => AgentEvent::Posted {
                     version,
                     body,
                     lessons,
+                    edit,
                 },
                 Err(error) => AgentEvent::Failed {
                     failure: AgentFailure::defect(error.to_string()),
@@ -451,6 +458,7 @@ impl WorkerBehavior {
             task,
             inputs: OnceLock::new(),
             workspace: OnceLock::new(),
+            site: OnceLock::new(),
             opened: Mutex::default(),
             repairs: Mutex::default(),
             warning: OnceLock::new(),
@@ -484,15 +492,43 @@ impl WorkerBehavior {
         repairs.lessons(roles, &self.task.spec)
     }
 
+    /// Returns the task as a model or a coding agent is told it.
+    async fn work_order(
+        &self,
+        ports: &AgentPorts,
+        (role, node): (&Arc<ReadyRole>, &PlanNode),
+        material: PromptMaterial,
+        target: Option<&Blob>,
+    ) -> Result<WorkOrder, AgentFailure> {
+        let spec = &self.task.spec;
+        Ok(WorkOrder::new(spec, &ports.roles, role, material)
+            .for_worker(spec, node, &ports.tools)
+            .with_objections(&self.task.objections)
+            .with_objections(self.task.history.prior_violations())
+            .with_earlier_effects(&load_earlier_effects(ports, &self.task.effects).await?)
+            .with_target(target)
+            .with_signals(self.task.receipt.as_ref()))
+    }
+
     /// Starts the role's program, tool call or SDK worker. Returns `None` for a model or native role.
     async fn start_program(
         &self,
         ports: &AgentPorts,
-        role: &Arc<ReadyRole>,
+        (role, node): (&Arc<ReadyRole>, &PlanNode),
         material: &PromptMaterial,
+        target: Option<&Blob>,
     ) -> Result<Option<PreparedWork>, AgentFailure> {
         Ok(Some(match &role.spec.run {
-            RoleRunner::Program(program) => program::start(ports, self, role, program, material).await?,
+            RoleRunner::Program(program) if ports.roles.bundle().is_coding_agent(&role.name) => {
+                let order = self
+                    .work_order(ports, (role, node), material.clone(), target)
+                    .await?;
+                let begin = program::begin_message(ports, &self.task, role, program.seconds_max, material);
+                coding_agent::start(ports, self, program, order, begin).await?
+            }
+            RoleRunner::Program(program) => {
+                program::start(ports, self, (role, node), program, material).await?
+            }
             RoleRunner::Tool(tool) => call::start(ports, self, role, tool, material).await?,
             RoleRunner::Worker(worker) => {
                 program::hand_to_worker(ports, self, role, worker.seconds_max, material).await?
@@ -626,6 +662,11 @@ impl WorkerBehavior {
     ) -> Result<Vec<u8>, AnswerError> {
         // A plain-text program also writes JSON output as text.
         let value = match (&value, &inputs.role.spec.run) {
+            (Value::String(text), _) if ports.roles.bundle().is_coding_agent(&inputs.role.name) => {
+                let contract = inputs.role.contract(false);
+                let parsed = contract.map(|contract| answer::parse_answer(text, contract));
+                parsed.transpose()?.unwrap_or(value)
+            }
             (Value::String(text), RoleRunner::Program(program))
                 if program.speaks == ProgramIoFormat::Text =>
             {
@@ -716,6 +757,7 @@ impl WorkerBehavior {
             version: Arc::new(version),
             body,
             lessons,
+            edit: None,
         }
     }
 }

@@ -164,7 +164,7 @@ count => Some(Violation {
     }
 }
 
-async fn run_blocking<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, AgentFailure> + Send + 'static,
 ) -> Result<T, AgentFailure> {
     let working = tokio::task::spawn_blocking(work).await;

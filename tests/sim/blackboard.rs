@@ -118,6 +118,7 @@ impl Sim {
             return Ok(());
         }
         let news = AgentEvent::Posted {
+            edit: None,
             version,
             body: answer.body,
             lessons: draw_lessons(&mut self.dice),

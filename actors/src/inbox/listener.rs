@@ -6,15 +6,17 @@ use std::time::Duration;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::protocol::{ProgramFailure, ProgramMessage};
-use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::model::ModelApi;
-use anthill_contracts::ports::program::{ModelEndpoint, Process, ProcessEvent, ProgramExit, ProgramInput};
-use anthill_endpoint::{CallError, LiveEvents, PATHS, api_for_path};
+use anthill_contracts::ports::program::{
+    EndpointResponse, ModelEndpoint, Process, ProcessEvent, ProgramExit, ProgramInput,
+};
+use anthill_endpoint::{CallError, ClientCall, LiveEvents, PATHS, api_for_path};
 use futures::future::{BoxFuture, pending};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
-use super::{TaskInbox, lease_ended};
+use super::{InboxPayload, TaskInbox, lease_ended};
 
 /// The error for a text filter whose output is not valid UTF-8.
 pub(crate) const NOT_UTF8: &str = "invalid output: expected UTF-8";
@@ -61,6 +63,21 @@ impl Listener {
         }
     }
 
+    /// Spawns the task that serves an inbox. If it ends or panics, that counts as the exit of a program.
+    pub(crate) fn for_task(inbox: Arc<TaskInbox>, serve: impl Future<Output = ()> + Send + 'static) -> Self {
+        let mut task = JoinSet::new();
+        task.spawn(serve);
+        Self {
+            inbox,
+            relay: Box::pin(async move {
+                task.join_next().await;
+                ProcessEvent::Ended(ProgramExit::default())
+            }),
+            program: None,
+            agent: JoinSet::new(),
+        }
+    }
+
     /// Creates a listener that merges a program's output lines with its model endpoint calls. If `text` is set, the program
     /// runs as a plain text filter with `text` as its input.
     pub(crate) fn for_program(
@@ -89,33 +106,42 @@ impl Listener {
     }
 }
 
+/// Parses a request to a program's model endpoint, or returns the error response.
+pub(crate) fn parse_endpoint_call(
+    path: &str,
+    betas: String,
+    body: &[u8],
+    now: Timestamp,
+) -> Result<ClientCall, EndpointResponse> {
+    let Some(api) = api_for_path(path) else {
+        let message = format!(
+            "no such route: expected one of {}",
+            PATHS.map(|(path, _)| path).join(", ")
+        );
+        return Err(
+            CallError::from(UserError::new(&codes::REQUEST_INVALID, message)).response(ModelApi::Chat)
+        );
+    };
+    let mut call =
+        anthill_endpoint::parse_call(api, body, now).map_err(|error| CallError::from(error).response(api))?;
+    call.request.betas = betas;
+    Ok(call)
+}
+
 /// Returns a model endpoint whose calls become steps of the inbox's task.
 fn model_endpoint(inbox: Arc<TaskInbox>) -> ModelEndpoint {
-    Arc::new(move |path, betas, body| {
-        let message = || {
-            format!(
-                "no such route: expected one of {}",
-                PATHS.map(|(path, _)| path).join(", ")
-            )
-        };
-        let api = api_for_path(path).ok_or_else(|| UserError::new(&codes::REQUEST_INVALID, message()));
-        match api
-            .clone()
-            .and_then(|api| anthill_endpoint::parse_call(api, body, inbox.clock.now()))
-        {
+    Arc::new(
+        move |path, betas, body| match parse_endpoint_call(path, betas, body, inbox.clock.now()) {
             Ok(mut call) => {
                 let (events, deltas) = LiveEvents::new();
                 let responder = call.responder();
                 call.lessons = true;
-                call.request.betas = betas;
                 let reply = inbox.ask(call.into(), deltas);
                 Box::pin(async move { responder.respond(reply, events).await.0 })
             }
-            Err(error) => Box::pin(std::future::ready(
-                CallError::from(error).response(api.unwrap_or(ModelApi::Chat)),
-            )),
-        }
-    })
+            Err(response) => Box::pin(std::future::ready(response)),
+        },
+    )
 }
 
 async fn relay_protocol(process: SharedProcess, inbox: Arc<TaskInbox>) -> ProcessEvent {
@@ -133,7 +159,7 @@ async fn relay_protocol(process: SharedProcess, inbox: Arc<TaskInbox>) -> Proces
         match heard {
             ProcessEvent::Line(line) => {
                 let word = serde_json::from_slice(&line).ok();
-                slot = inbox.push_line(line, Vec::new(), word.as_ref(), None);
+                slot = inbox.push_line(line, InboxPayload::default(), word.as_ref(), None);
             }
             end => return end,
         }

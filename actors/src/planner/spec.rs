@@ -13,6 +13,7 @@ use anthill_contracts::id::{ModelName, is_name};
 use anthill_contracts::job::budget::Dimension;
 use anthill_contracts::job::bundle::{Bundle, EVERY_TOOL, RoleRunner};
 use anthill_contracts::job::choice::ADVISED;
+use anthill_contracts::job::coding_agent::login_variable;
 use anthill_contracts::job::plan::{Plan, PlanNode};
 use anthill_contracts::job::spec::{InputSpec, JobSpec, ReviewSpec, RoutingSpec, Shape, WorkSpec};
 use anthill_contracts::ports::conversations::check_label;
@@ -44,9 +45,9 @@ pub fn is_worker_bundle(bundle: &Bundle) -> bool {
 /// Applies the defaults that depend on the job's bundle.
 pub fn with_defaults(mut spec: Arc<JobSpec>, bundle: &Bundle) -> Arc<JobSpec> {
     if spec.work.is_step_limit_unset() || spec.work.has_default_answer_limit() {
-        Arc::make_mut(&mut spec)
-            .work
-            .resolve_defaults(is_worker_bundle(bundle));
+        Arc::make_mut(&mut spec).work.resolve_defaults(
+            is_worker_bundle(bundle) || bundle.roles.keys().any(|role| bundle.is_coding_agent(role)),
+        );
     }
     spec
 }
@@ -177,7 +178,11 @@ pub fn roles_using_models<'a>(spec: &JobSpec, roles: &'a Roles) -> Vec<&'a Arc<R
     let asks = |role: &&Arc<ReadyRole>| {
         let is_judged = spec.review.opinion && role.spec.critic().is_some();
         let has_worker = matches!(role.spec.run, RoleRunner::Worker(_)) && spec.model != ModelName::default();
-        role.is_model() || !role.spec.models.is_empty() || is_judged || has_worker
+        role.is_model()
+            || bundle.is_coding_agent(&role.name)
+            || !role.spec.models.is_empty()
+            || is_judged
+            || has_worker
     };
     names.filter_map(|name| roles.get(name)).filter(asks).collect()
 }
@@ -191,7 +196,9 @@ fn validate_model(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
     let builtin = ModelName::default();
     let critics = spec.review.model.as_ref().unwrap_or(&spec.model);
     let lacks_model = |role: &&Arc<ReadyRole>| {
-        let asks = role.is_model() && *spec.default_model(Some(&role.spec)) == builtin;
+        let is_agent = matches!(&role.spec.run, RoleRunner::Program(program)
+            if roles.bundle().is_coding_agent(&role.name) && login_variable(program).is_none());
+        let asks = (role.is_model() || is_agent) && *spec.default_model(Some(&role.spec)) == builtin;
         let is_judged = spec.review.opinion && role.spec.critic().is_some() && *critics == builtin;
         role.spec.compose.is_none() && (asks || is_judged)
     };

@@ -30,7 +30,7 @@ use super::state::{
 use super::{ComposeResult, StartedProgram, TIMEOUT_PAUSE_SUFFIX};
 use crate::agent::{AgentEvent, AgentFailure, HANDLER_FAILED};
 use crate::dispatch::DeclaredStep;
-use crate::inbox::{NOT_UTF8, WorkerLoss, run_filter};
+use crate::inbox::{NOT_UTF8, RESTORE_REQUEST, WorkerLoss, run_filter};
 use crate::program_loop::{ProgramLoop, ProgramRequest, ReplayDecision};
 use crate::review::CHECK_STEP;
 use crate::step_loop::{StepAction, StepExchange};
@@ -419,9 +419,11 @@ impl AgentState {
     }
 
     /// Ends the agent so that its task runs again. This counts as a crash, unless `message` is a rehearsal's
-    /// `REHEARSED_KILL`.
+    /// `REHEARSED_KILL` or a coding agent's `RESTORE_REQUEST`.
     fn restart_after(&mut self, message: &str) -> Result<(), ActorProcessingErr> {
-        if message == REHEARSED_KILL && is_rehearsal(&self.arguments.spec) {
+        if message == REHEARSED_KILL && is_rehearsal(&self.arguments.spec)
+            || message == RESTORE_REQUEST && self.runs_coding_agent()
+        {
             return self.report_final(AgentEvent::Stopped);
         }
         Err(format!("{HANDLER_FAILED}: {}", truncate_detail(message)).into())

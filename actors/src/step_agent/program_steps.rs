@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use anthill_contracts::digest::Blob;
 use anthill_contracts::job::call::ARGUMENTS_BYTES_MAX;
 use anthill_contracts::job::protocol::{
     AnsweredRequests, ProgramMessage, ProgramStep, RuntimeMessage, StepEffect, StepOutcome, ToolCallRequest,
@@ -23,7 +24,7 @@ use crate::step_loop::StepAction;
 const OPEN_READS_MAX: usize = 256;
 
 /// Converts a program's tool call to its recorded form.
-pub(super) fn recorded_tool_call(call: ToolCallRequest) -> ToolCall {
+pub(crate) fn recorded_tool_call(call: ToolCallRequest) -> ToolCall {
     let label = (!call.key.is_empty()).then(|| format!("{KEYED_CALL_PREFIX}{}", call.key));
     ToolCall {
         call: label.unwrap_or_default(),
@@ -32,7 +33,7 @@ pub(super) fn recorded_tool_call(call: ToolCallRequest) -> ToolCall {
     }
 }
 
-fn recorded_step_call(step: ProgramStep) -> ToolCall {
+pub(crate) fn recorded_step_call(step: ProgramStep) -> ToolCall {
     ToolCall {
         call: format!("{PROGRAM_STEP_PREFIX}{}", step.key),
         tool: step.name,
@@ -41,6 +42,24 @@ fn recorded_step_call(step: ProgramStep) -> ToolCall {
 }
 
 impl AgentState {
+    pub(super) fn runs_coding_agent(&self) -> bool {
+        matches!(&self.stage, AgentStage::Program(running) if running.inbox.as_ref().is_some_and(|inbox| inbox.is_coding_agent))
+    }
+
+    /// Encodes a tool's output, together with the checkpoint that its step carries, if any.
+    pub(super) fn output_blob(&mut self, output: &ToolOutput) -> Result<Blob, ActorProcessingErr> {
+        let session = match &mut self.stage {
+            AgentStage::Program(running) => running.steps.session.take(),
+            AgentStage::Preparing | AgentStage::Model(_) => None,
+        };
+        let Some(session) = session else {
+            return json_blob(output);
+        };
+        let mut stored = serde_json::to_value(output)?;
+        stored["session"] = session;
+        json_blob(&stored)
+    }
+
     /// Handles `resume`, which an SDK worker sends to continue a task whose handler kept running after its lease ended. Skips
     /// the requests that were already answered.
     pub(super) fn on_resume(&mut self, answered: AnsweredRequests) -> Result<(), ActorProcessingErr> {
@@ -99,6 +118,17 @@ impl AgentState {
         let ports = &self.arguments.ports;
         if let Some(declared) = &mut running.steps.declared {
             declared.is_started = running.steps.started == id.to_string();
+        }
+        if let Some(report) = running.inbox.as_ref().and_then(|inbox| inbox.take_report()) {
+            if let Err(blocker) = ports.gate.may_call(&self.arguments.origin, &call.tool) {
+                return self.report_final(AgentEvent::Blocked(blocker));
+            }
+            running.steps.outcome = Some(report.output);
+            running.steps.session = report.session;
+            if let Some(warning) = report.warning {
+                self.report(AgentEvent::Warning(warning))?;
+            }
+            return self.reserve(&action, true);
         }
         if running
             .steps

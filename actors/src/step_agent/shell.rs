@@ -28,6 +28,8 @@ use super::state::{AgentMessage, AgentStage, AgentState, json_blob};
 use super::{AgentAnswer, AgentArguments, ComposeResult, PreparedWork};
 use crate::agent::{AgentCommand, AgentEvent, AgentFailure, AgentKind, AgentReport, Reservation};
 use crate::answer::text_calls;
+use crate::inbox::{LOAD_SESSION, SAVE_SESSION};
+use crate::program_loop::PROGRAM_STEP_PREFIX;
 use crate::step_loop::{
     CompletedStep, LoopAction, LoopInput, NextAction, ReplyEnding, StepAction, StepExchange,
 };
@@ -399,6 +401,9 @@ impl AgentState {
     }
 
     fn tool_call_cost(&self, tool: &str) -> Amount {
+        if [SAVE_SESSION, LOAD_SESSION].contains(&tool) && self.runs_coding_agent() {
+            return Amount::ZERO;
+        }
         let mut there = self.arguments.ports.tools.iter();
         let only_reads = there.any(|known| known.name == tool && known.effect == EffectClass::Read);
         Amount {
@@ -488,7 +493,7 @@ impl AgentState {
                     ok: output.ok,
                 };
                 let cost = self.tool_call_cost(&call.tool);
-                let answer = json_blob(&**output)?;
+                let answer = self.output_blob(output)?;
                 self.remember_output(answer.digest(), output);
                 (kind, json_blob(&**call)?.into(), answer, cost)
             }
@@ -499,7 +504,9 @@ impl AgentState {
                 // Do not record a built-in tool's failure, because it is routine, as when a test fails or a
                 // file is missing.
                 let roles = &self.arguments.ports.roles;
+                let is_agents_own = self.runs_coding_agent() && call.call.starts_with(PROGRAM_STEP_PREFIX);
                 let has_failed = !output.ok
+                    && !is_agents_own
                     && (roles.tool(&call.tool).is_none()
                         || roles.own_tools().tools.contains_key(&call.tool)
                         || CONVERSATION_TOOLS.contains(&&*call.tool));

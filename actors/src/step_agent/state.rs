@@ -239,6 +239,8 @@ pub(super) struct ProgramSteps {
     pub(super) reads: BTreeMap<String, StepAction>,
     /// The outcome of a read that is about to be recorded.
     pub(super) outcome: Option<ToolOutput>,
+    /// A coding agent's checkpoint, which is recorded with that outcome.
+    pub(super) session: Option<Value>,
     /// The open exclusive steps, each nested in the previous one.
     pub(super) exclusive: Vec<ExclusiveStep>,
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anthill_bundle::roles::ReadyRole;
-use anthill_contracts::digest::Digest;
+use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::id::ToolCallId;
 use anthill_contracts::job::plan::PlanNode;
@@ -16,12 +16,15 @@ use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::wait::SUBTASK_HEADING;
+use anthill_contracts::job::workspace::TOOLS;
 use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::native::PromptMaterial;
 use anthill_contracts::ports::program::{
-    GOAL_VARIABLE, ITEM_VARIABLE, Program, ProgramEnv, ProgramIoFormat, TASK_VARIABLE,
+    ASSIGNMENT_VARIABLE, GOAL_VARIABLE, ITEM_VARIABLE, LESSONS_VARIABLE, Program, ProgramEnv,
+    ProgramIoFormat, ROLE_VARIABLE, TASK_VARIABLE,
 };
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
+use anthill_contracts::ports::workspace::{ProgramSite, WorkspaceCallOutcome};
 use anthill_contracts::trace::TRACEPARENT_VARIABLE;
 use serde_json::{Map, Value};
 
@@ -34,12 +37,16 @@ use crate::prompts::{chosen_strategies, leading_header, signal_lines};
 use crate::step_agent::{
     AgentPorts, Behavior as _, OUTAGE_STATUS, POST_ARTIFACT, PreparedWork, StartedProgram,
 };
+use crate::workspace::run_blocking;
+
+/// Maximum size of a variable's value. Linux allows 128 KiB.
+const VARIABLE_BYTES_MAX: usize = 100_000;
 
 /// Starts the program of a role.
 pub(super) async fn start(
     ports: &AgentPorts,
     behavior: &WorkerBehavior,
-    role: &Arc<ReadyRole>,
+    (role, node): (&Arc<ReadyRole>, &PlanNode),
     program: &Program,
     material: &PromptMaterial,
 ) -> Result<PreparedWork, AgentFailure> {
@@ -49,15 +56,49 @@ pub(super) async fn start(
         effects: load_earlier_effects(ports, &task.effects).await?,
         ..begin_message(ports, task, role, program.seconds_max, material)
     };
+    let mut text = (program.speaks == ProgramIoFormat::Text).then(|| input_text(material));
+    let mut variables = environment_variables(task, role);
+    if let Some(input) = &mut text {
+        let delegated = task_description(&task.spec, node, role).subtask;
+        let is_on_stdin = input.is_empty() && delegated.is_some();
+        let assignment = delegated.unwrap_or_else(|| {
+            let sections: Vec<&str> = [&task.spec.goal]
+                .into_iter()
+                .chain(&node.instructions)
+                .map(String::as_str)
+                .collect();
+            sections.join("\n\n")
+        });
+        if is_on_stdin {
+            *input = format!("{assignment}\n");
+        }
+        if assignment.len() <= VARIABLE_BYTES_MAX && !assignment.contains('\0') {
+            variables.push((ASSIGNMENT_VARIABLE.into(), assignment));
+        } else if !is_on_stdin && task.node.part.is_some() {
+            let detail = format!("its assignment exceeds {VARIABLE_BYTES_MAX} bytes, or has a NUL character");
+            return Err(program_failure(detail));
+        }
+        if !program.may.network.has_endpoint() {
+            variables.push((LESSONS_VARIABLE.into(), begin.lessons.join("\n")));
+        }
+    }
+    // A program that edits files through tools must not also have a directory, because the two would diverge.
+    let uses_tools = text.is_none() && begin.tools.iter().any(|tool| TOOLS.contains(&tool.name.as_str()));
+    let workspace = behavior.workspace().filter(|_| !uses_tools);
     let programs = Arc::clone(&ports.programs);
     let files = Arc::clone(ports.roles.files());
     let starting = program.clone();
-    let variables = environment_variables(task);
-    let process = tokio::task::spawn_blocking(move || programs.start(&starting, &files, &variables));
-    let mut process = process
-        .await
-        .map_err(|error| AgentFailure::defect(error.to_string()))??;
-    let mut text = (program.speaks == ProgramIoFormat::Text).then(|| input_text(material));
+    let (mut process, site) = run_blocking(move || match workspace {
+        Some(workspace) => {
+            let site = workspace.open_site()?;
+            Ok((site.start(&starting, &files, &variables)?, Some(site)))
+        }
+        None => Ok((programs.start(&starting, &files, &variables)?, None)),
+    })
+    .await?;
+    if let Some(site) = site {
+        behavior.site.get_or_init(|| site);
+    }
     let mut inbox = None;
     if program.may.network.has_endpoint() {
         let listener = Listener::for_program(process, text.take(), Arc::clone(&ports.clock));
@@ -74,6 +115,26 @@ pub(super) async fn start(
             .silence_seconds_max
             .map(|seconds| Duration::from_secs(seconds.into())),
     })))
+}
+
+/// Returns the changes that a finished program has made in its site.
+pub(super) async fn take_changes(
+    site: Option<&Arc<dyn ProgramSite>>,
+) -> Result<Option<Box<Blob>>, AgentFailure> {
+    let Some(site) = site.cloned() else {
+        return Ok(None);
+    };
+    let WorkspaceCallOutcome { text, edit } = run_blocking(move || Ok(site.take_changes())).await?;
+    text.map(|_| edit.map(Box::new)).map_err(program_failure)
+}
+
+/// Returns a failure that ends only this task.
+pub(super) const fn program_failure(detail: String) -> AgentFailure {
+    AgentFailure {
+        reason: ReasonCode::ProgramFailed,
+        detail,
+        concerns_job: false,
+    }
 }
 
 /// Prepares the task for the SDK worker that has leased it.
@@ -118,10 +179,11 @@ pub(super) async fn hand_to_worker(
     })))
 }
 
-fn environment_variables(task: &WorkerTask) -> ProgramEnv {
+pub(super) fn environment_variables(task: &WorkerTask, role: &ReadyRole) -> ProgramEnv {
     let item = task.item.as_ref().map(|item| (ITEM_VARIABLE, item.label.clone()));
     let known = [
         (TASK_VARIABLE, task.task_id.to_string()),
+        (ROLE_VARIABLE, role.name.clone()),
         (GOAL_VARIABLE, task.spec.goal.clone()),
         (TRACEPARENT_VARIABLE, task.span.to_string()),
     ];
@@ -233,7 +295,7 @@ pub(crate) fn input_json(material: &PromptMaterial) -> Value {
     Value::Object(input)
 }
 
-fn current_round(task: &WorkerTask) -> u32 {
+pub(super) fn current_round(task: &WorkerTask) -> u32 {
     u32::try_from(task.history.rejections.len()).unwrap_or(u32::MAX)
 }
 

@@ -41,6 +41,7 @@ mod knowledge;
 mod layout;
 pub mod lock;
 mod names;
+mod orchestrators;
 mod plans;
 mod programs;
 mod python;
@@ -196,6 +197,7 @@ pub fn read_with_tools(
         key_lines: BTreeMap::new(),
         invalid_functions: BTreeMap::new(),
         skills: BTreeMap::new(),
+        orchestrators: BTreeMap::new(),
     };
     reader.read_programs();
     reader.read_contracts();
@@ -206,6 +208,7 @@ pub fn read_with_tools(
     reader.read_mcp_tools();
     reader.read_skills();
     reader.read_roles();
+    reader.resolve_orchestrators();
     reader.read_plans();
     reader.resolve_skill_scripts();
     reader.read_initial_lessons();
@@ -235,6 +238,8 @@ struct BundleReader<'a> {
     invalid_functions: BTreeMap<String, BundleDiagnostic>,
     /// The directory of each skill, with a trailing slash.
     skills: BTreeMap<String, String>,
+    /// The roles that list a tool for subagents but no `delegates`, with their rules for subagents.
+    orchestrators: BTreeMap<String, Vec<(String, bool)>>,
 }
 
 impl<'a> BundleReader<'a> {

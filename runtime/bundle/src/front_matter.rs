@@ -103,8 +103,8 @@ impl NameList {
 #[expect(clippy::struct_excessive_bools, reason = "they are independent keys")]
 #[schemars(rename = "Own")]
 pub struct AnthillKeys {
-    /// Runs the role without a model: `program: [NAME, ARGUMENT..]`, `worker: {}` for a process that connects to a daemon, or
-    /// `native: NAME` for a registered native role.
+    /// Runs the role without a model: `program: [NAME, ARGUMENT..]`, `agent: NAME` for a coding agent, `worker: {}` for a
+    /// process that connects to a daemon, or `native: NAME` for a registered native role.
     pub run: Option<RunSetting>,
     /// The models for this role, smallest to largest, each as `PROVIDER/NAME`. A task starts with the model that has
     /// the lowest expected cost per accepted result, and escalates to a larger one if checks reject the work. Default:
@@ -168,11 +168,22 @@ pub struct AnthillKeys {
 }
 
 impl AnthillKeys {
+    /// Whether `run` names a coding agent.
+    pub(crate) fn runs_coding_agent(&self) -> bool {
+        self.run.as_ref().is_some_and(|run| run.is_coding_agent)
+    }
+
     /// Validates `models`, and returns an error message and its remedy if it is invalid.
     pub(crate) fn models_error(&self) -> Option<(String, &'static str)> {
         let models = &self.models;
         let most = RoutingSpec::MODELS_MAX;
-        let is_native = matches!(self.run, Some(RunSetting(RoleRunner::Native(_))));
+        let is_native = matches!(
+            self.run,
+            Some(RunSetting {
+                runner: RoleRunner::Native(_),
+                ..
+            })
+        );
         if !models.is_empty() && (is_native || self.output.as_deref() == Some(OPINION)) {
             let message =
                 "`models` applies only to workers that call a model; critics use the job's `review.model`";
@@ -231,8 +242,12 @@ impl RoleFile<'_> {
     }
 
     /// Returns the warnings about the front matter, such as keys that have an effect only in a coding assistant.
-    pub(crate) fn warnings(&self) -> Vec<FrontMatterWarning> {
-        let notes = self.keys.iter().filter_map(|(key, value)| {
+    pub(crate) fn warnings(&self, lists_subagents: bool) -> Vec<FrontMatterWarning> {
+        let notes = self
+            .keys
+            .iter()
+            .filter(|(key, _)| *key != "agents" || !lists_subagents);
+        let notes = notes.filter_map(|(key, value)| {
             let (message, remedy) = keys::ignored_key_warning(key, value)?;
             let line = self.line_of(key);
             Some(FrontMatterWarning {

@@ -528,10 +528,8 @@ impl ReadyRole {
         );
         said.extend(ways.iter().map(String::as_bytes));
         let digest = Digest::of_parts(said);
-        // A text filter cannot receive lessons itself, but the model endpoint adds them to the model calls
-        // that it makes.
-        let calls_endpoint =
-            matches!(&role.run, RoleRunner::Program(program) if program.may.network.has_endpoint());
+        // A text filter receives lessons in a variable, or through the model endpoint.
+        let is_program = matches!(role.run, RoleRunner::Program(_));
         Self {
             name: name.to_owned(),
             digest,
@@ -539,7 +537,7 @@ impl ReadyRole {
             contract_with_lessons: contract
                 .as_ref()
                 .and_then(|contract| contract.with_lessons(version)),
-            receives_signals: receives_signals(role) || (calls_endpoint && version != PromptVersion::V1),
+            receives_signals: receives_signals(role) || (is_program && version != PromptVersion::V1),
             wildcard_exclusions: wildcard_exclusions(bundle).map(str::to_owned).collect(),
             contract,
         }

@@ -8,6 +8,7 @@ pub mod call;
 pub mod chain;
 pub mod child;
 pub mod choice;
+pub mod coding_agent;
 pub mod comparison;
 pub mod conversation;
 pub mod coverage;

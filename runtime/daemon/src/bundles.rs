@@ -483,7 +483,7 @@ fn runtime_catalog() -> RuntimeCatalog {
 }
 
 /// Whether a program is installed on this machine.
-pub(crate) fn has_program(name: &str) -> bool {
+pub fn has_program(name: &str) -> bool {
     ProgramHost::program_exists(name, environment().get("PATH"))
 }
 

@@ -23,6 +23,7 @@ mod errors;
 pub mod json;
 pub mod lineage;
 mod live;
+mod namespaces;
 pub mod output;
 mod prompt;
 pub mod reasoning;

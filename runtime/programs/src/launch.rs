@@ -7,7 +7,10 @@ use std::sync::Arc;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::program::{Network, Permits, Process, Program, ProgramEnv, ProgramFiles};
+use anthill_contracts::ports::program::{
+    Network, OWN_LOGIN_VARIABLE, Permits, Process, Program, ProgramEnv, ProgramFiles, ROLE_VARIABLE,
+    TASK_VARIABLE,
+};
 use anthill_contracts::ports::workspace::{SandboxView, StartError};
 use anthill_text::redact::Redactor;
 use tokio::process::Command;
@@ -61,7 +64,7 @@ impl ProgramHost {
             LaunchSite::Copy(directory) => (Some(directory), vec![directory.to_owned()]),
             LaunchSite::View(view) => (
                 Some(&*view.path),
-                vec![view.files.clone(), view.state.join(PRIVATE_DIR)],
+                vec![view.files.clone(), view.state.join(PRIVATE_DIR), view.site_home()],
             ),
         };
         let places = ProgramPaths {
@@ -75,7 +78,7 @@ impl ProgramHost {
             .envs(variables.iter().map(|(name, value)| (name.as_ref(), value)))
             .env(MARK, &mark)
             .envs(given.iter().map(|(name, value)| (name, value)));
-        let hosts = configure_proxy(&mut command, &program.may.network, site);
+        let hosts = configure_proxy(&mut command, &program.may.network, site, variables);
         let sandbox = self.sandbox().map_err(refused)?;
         let mut advisor = FailureAdvisor::new(
             program.may.network.clone(),
@@ -96,6 +99,9 @@ impl ProgramHost {
             }
         } else {
             command.env(java::OPTIONS, java::options(scratch.path(), &given));
+            if let Some(task) = variable(variables, ROLE_VARIABLE).and(variable(variables, TASK_VARIABLE)) {
+                command.env("HOME", scratch.link_as_home(task).map_err(refused)?);
+            }
             self.spawn_confined(command, name, &program.may, &places)
         };
         let (spawned, insider) = started.map_err(|error| refused(advisor.explain_start(error)))?;
@@ -141,14 +147,25 @@ impl ProgramHost {
     }
 }
 
+fn variable<'a>(variables: &'a ProgramEnv, wanted: &str) -> Option<&'a String> {
+    variables
+        .iter()
+        .find_map(|(name, value)| (name == wanted).then_some(value))
+}
+
 /// Points a command at the proxy if `network` is a host list, and returns that list.
-fn configure_proxy<'a>(command: &mut Command, network: &'a Network, site: LaunchSite<'_>) -> &'a [String] {
+fn configure_proxy<'a>(
+    command: &mut Command,
+    network: &'a Network,
+    site: LaunchSite<'_>,
+    variables: &ProgramEnv,
+) -> &'a [String] {
     let hosts = match network {
         Network::Hosts(hosts) if !hosts.is_empty() => hosts,
         _ => return &[],
     };
     proxy::set_proxy_env(command);
-    if network.has_endpoint() {
+    if network.has_endpoint() && variable(variables, OWN_LOGIN_VARIABLE).is_none() {
         proxy::set_endpoint_env(command);
     }
     if matches!(site, LaunchSite::View(_)) {

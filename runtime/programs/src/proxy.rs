@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
-use anthill_contracts::ports::program::ENDPOINT_HOST;
+use anthill_contracts::ports::program::{ENDPOINT_HOST, ENDPOINT_ORIGIN};
 use anthill_text::network::NetworkRules;
 use futures::future::{self, BoxFuture, Either, FutureExt as _};
 use futures::stream::{self, StreamExt as _};
@@ -38,7 +38,8 @@ use self::target::ProxyRejection;
 mod endpoint;
 mod target;
 
-/// The proxy's address in every program's network namespace. The port is below the ephemeral range.
+/// The proxy's address in every program's network namespace. The port is below the ephemeral range. It must
+/// match [`ENDPOINT_ORIGIN`].
 pub(crate) const ADDRESS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::LOCALHOST, 31280);
 
 /// Maximum number of open connections per program. Further ones wait in the listener's backlog.
@@ -142,9 +143,9 @@ pub(crate) fn set_proxy_env(command: &mut Command) {
 /// Points the `OpenAI` and Anthropic clients of a program at the model endpoint.
 pub(crate) fn set_endpoint_env(command: &mut Command) {
     command
-        .env("OPENAI_BASE_URL", format!("http://{ADDRESS}/v1"))
+        .env("OPENAI_BASE_URL", format!("{ENDPOINT_ORIGIN}/v1"))
         .env("OPENAI_API_KEY", "unused")
-        .env("ANTHROPIC_BASE_URL", format!("http://{ADDRESS}"))
+        .env("ANTHROPIC_BASE_URL", ENDPOINT_ORIGIN)
         .env("ANTHROPIC_API_KEY", "unused")
         .env("OPENAI_AGENTS_DISABLE_TRACING", "1");
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anthill_contracts::ports::program::{
-    ModelEndpoint, Permits, Process, ProcessEvent, ProgramExit, ProgramInput,
+    ModelEndpoint, OutputFilter, Permits, Process, ProcessEvent, ProgramExit, ProgramInput,
 };
 use anthill_text::redact::Redactor;
 use futures::FutureExt as _;
@@ -486,6 +486,11 @@ impl Process for SandboxedProcess {
 
     fn reset_output_count(&mut self) {
         self.output_bytes = 0;
+    }
+
+    fn output_filter(&self) -> Option<OutputFilter> {
+        let redactor = Some(self.redactor.clone()).filter(|redactor| redactor.match_bytes_max() > 0)?;
+        Some(Arc::new(move |bytes| redactor.redact_bytes(bytes).into_owned()))
     }
 
     fn hint(&self, failure: &str) -> Option<String> {

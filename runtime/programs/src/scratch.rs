@@ -12,7 +12,7 @@ use std::io;
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use anthill_contracts::digest::Digest;
 use rustix::fs::{CWD, Mode, OFlags, openat};
@@ -24,6 +24,9 @@ use tokio::runtime::Handle;
 /// Maximum number of directory entries examined when looking for an oversized file. Such a file can only be written
 /// just before the program's limits are applied, and there is no time to create more entries than this.
 const ENTRIES_MAX: usize = 64;
+
+/// The prefix of the links that give a task's scratch directories a constant path.
+const HOME_PREFIX: &str = "home-";
 
 /// Creates scratch directories.
 pub(crate) struct ScratchPool {
@@ -46,6 +49,8 @@ pub(crate) struct ProgramScratchDir {
     /// The scratch directory and its outer directory. `None` once they are handed over for removal.
     folders: Option<(TempDir, TempDir)>,
     scratches: Arc<ScratchPool>,
+    /// The link that leads to the directory, if there is one.
+    link: OnceLock<PathBuf>,
 }
 
 impl ScratchPool {
@@ -78,6 +83,7 @@ impl ScratchPool {
         Ok(ProgramScratchDir {
             folders: Some((folder, outer)),
             scratches: Arc::clone(self),
+            link: OnceLock::new(),
         })
     }
 
@@ -102,6 +108,20 @@ impl ScratchPool {
                 remove_all(&entry.path());
             }
         }
+        for entry in fs::read_dir(&self.root).into_iter().flatten().flatten() {
+            let is_link = entry
+                .file_name()
+                .to_string_lossy()
+                .starts_with(&self.link_prefix());
+            if is_link && !entry.path().exists() {
+                // Another process may have removed the link.
+                let _ = fs::remove_file(entry.path());
+            }
+        }
+    }
+
+    fn link_prefix(&self) -> String {
+        format!("{HOME_PREFIX}{}", self.prefix)
     }
 
     fn remove(&self, folder: TempDir, outer: TempDir) {
@@ -134,6 +154,16 @@ impl ProgramScratchDir {
         self.folders
             .as_ref()
             .map_or(Path::new(""), |(folder, _)| folder.path())
+    }
+
+    /// Returns a path to this directory that is the same in every run of a task. Programs name their home in prompts,
+    /// and a changed prompt is not replayed.
+    pub(crate) fn link_as_home(&self, task: &str) -> io::Result<&Path> {
+        let link = self.scratches.root.join(self.scratches.link_prefix() + task);
+        // An earlier run may have left its link.
+        let _ = fs::remove_file(&link);
+        std::os::unix::fs::symlink(self.path(), &link)?;
+        Ok(self.link.get_or_init(|| link))
     }
 
     /// Whether any of the first [`ENTRIES_MAX`] entries is a file larger than `bytes`. Symlinks are not followed.
@@ -170,6 +200,12 @@ impl Drop for ProgramScratchDir {
         let Some((folder, outer)) = self.folders.take() else {
             return;
         };
+        // The task's next run may already have replaced the link.
+        let is_own = |link: &&PathBuf| fs::read_link(link).is_ok_and(|target| target == folder.path());
+        if let Some(link) = self.link.get().filter(is_own) {
+            // A link that remains is removed as stale.
+            let _ = fs::remove_file(link);
+        }
         let scratches = Arc::clone(&self.scratches);
         let remove = move || scratches.remove(folder, outer);
         match Handle::try_current() {

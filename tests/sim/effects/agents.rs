@@ -417,6 +417,7 @@ impl World {
         self.say(
             no,
             AgentEvent::Posted {
+                edit: None,
                 version,
                 body,
                 lessons,

@@ -312,6 +312,7 @@ fn posted(agent: &Agent, answer: &str) -> AgentEvent {
         change: None,
     });
     AgentEvent::Posted {
+        edit: None,
         version,
         body,
         lessons: Vec::new(),

@@ -13,9 +13,10 @@ use anthill_contracts::ports::tool::ToolRun;
 use serde_json::Value;
 
 use super::lock::tool_name;
+use super::orchestrators::is_subagent_tool;
 use super::skills::READ_SKILL;
 use super::{BundleReader, TOOLS, names};
-use crate::front_matter::{NameList, RoleFile, Tools};
+use crate::front_matter::{AnthillKeys, NameList, RoleFile, Tools};
 use crate::parse_file::{self, hint};
 use crate::roles::{CODE_TOOLS, wildcard_exclusions};
 
@@ -56,6 +57,14 @@ impl BundleReader<'_> {
             && !self.is_bundle_tool(DELEGATE)
         {
             granted.insert(DELEGATE.to_owned());
+        }
+        let is_coding_agent = file
+            .front
+            .anthill
+            .as_ref()
+            .is_some_and(AnthillKeys::runs_coding_agent);
+        if is_coding_agent && !granted.iter().any(|tool| DEFAULTS.contains(&tool.as_str())) {
+            granted.extend(self.available_built_ins(&DEFAULTS));
         }
         self.warn_ungranted_writes(
             &granted.iter().cloned().collect::<Vec<_>>(),
@@ -176,7 +185,7 @@ impl BundleReader<'_> {
             };
             if !is_exact && aliased.is_empty() {
                 unknown.push(entry);
-            } else if is_scoped {
+            } else if is_scoped && !is_subagent_tool(&name) {
                 self.warn(
                     line,
                     format!("`{entry}` is not granted: path patterns cannot be enforced"),
@@ -416,7 +425,11 @@ fn parse_permissions(value: &Value, line: usize) -> Option<Vec<PermissionRule>> 
             .then(|| vec![rule("*", "*", value)]),
         Value::Object(tools) => {
             let mut rules = Vec::new();
-            for (name, effect) in tools {
+            // Patterns under `task` select subagents.
+            for (name, effect) in tools
+                .iter()
+                .filter(|(name, effect)| *name != "task" || !effect.is_object())
+            {
                 match effect.as_object() {
                     Some(patterns) => rules.extend(
                         patterns

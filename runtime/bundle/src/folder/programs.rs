@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::job::bundle::{CheckSpec, RoleRunner};
+use anthill_contracts::job::coding_agent::KnownAgent;
 use anthill_contracts::ports::program::{Network, Program, ProgramFiles, ProgramIoFormat};
 use anthill_text::page_url;
 use serde_json::Map;
@@ -44,7 +45,7 @@ impl<'a> BundleReader<'a> {
             look("composer", name, &composers, at("compose"));
         }
         let mut programs = Vec::new();
-        match keys.run.as_ref().map(|run| &run.0) {
+        match keys.run.as_ref().map(|run| &run.runner) {
             Some(RoleRunner::Native(name)) => look("native role", name, &natives.roles, at("run")),
             Some(RoleRunner::Program(program)) => programs.push((at("run"), program)),
             Some(RoleRunner::Model | RoleRunner::Tool(_) | RoleRunner::Worker(_)) | None => {}
@@ -149,7 +150,11 @@ impl<'a> BundleReader<'a> {
             }
         } else if self.runtime.has_program.is_some_and(|has| !has(name)) {
             let message = format!("program `{name}` not found on this machine");
-            self.error(line, message, "install it, or use another program");
+            let remedy = KnownAgent::find(name)
+                .map_or("install it, or use another program".to_owned(), |agent| {
+                    format!("install it with `{}`", agent.install)
+                });
+            self.error(line, message, remedy);
         } else {
             self.parsed.installed.insert(name.clone());
         }
@@ -183,7 +188,7 @@ fn invalid_silence_limit(keys: &AnthillKeys) -> Option<u32> {
         CheckSpec::Program(program) => program.silence_seconds_max,
         CheckSpec::Native(_) | CheckSpec::Opinion(_) => None,
     });
-    let Some(RoleRunner::Program(program)) = keys.run.as_ref().map(|run| &run.0) else {
+    let Some(RoleRunner::Program(program)) = keys.run.as_ref().map(|run| &run.runner) else {
         return of_checks;
     };
     let is_kept = |seconds: &u32| {

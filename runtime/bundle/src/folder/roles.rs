@@ -13,9 +13,9 @@ use anthill_contracts::job::supervision::Supervision;
 use anthill_contracts::job::wait::DELEGATE;
 use anthill_contracts::ports::model::{ModelSettings, ToolChoice};
 
-use super::{BundleReader, line_of, names};
+use super::{BundleReader, line_of, names, orchestrators};
 use crate::checks::QUOTES;
-use crate::front_matter::{self, FrontMatter, RoleFile};
+use crate::front_matter::{self, AnthillKeys, FrontMatter, RoleFile};
 use crate::parse_file::hint;
 use crate::roles::{OPINION, is_worker_role};
 use crate::templates::{self, TemplateSlot};
@@ -48,22 +48,68 @@ impl BundleReader<'_> {
         let mut files: Vec<_> = files.filter(|(path, _)| self.layout.is_role_file(path)).collect();
         // If two files define the same name, the less deeply nested one keeps it.
         files.sort_by_key(|(path, _)| path.matches('/').count());
+        let mut skipped = Vec::new();
         for (path, bytes) in files {
             path.clone_into(&mut self.file);
-            let Some(text) = self.decode_text(bytes) else {
-                continue;
-            };
-            // A prompt must not depend on the line endings of a checkout.
-            let text = text.replace("\r\n", "\n").replace('\r', "\n");
-            match front_matter::read(&text) {
-                Ok(file) if !self.defines_role(&file) => {}
-                Ok(file) => match self.role_name(&file) {
-                    Some(name) => self.add_role(name, file),
-                    None => self.parsed.is_partial = true,
-                },
-                Err(misread) => self.report_parse_error(&misread),
+            let errors = self.parsed.flaws.len();
+            let roles = self.parsed.role_files.len();
+            let was_partial = self.parsed.is_partial;
+            self.read_role(bytes);
+            // A collection of other people's agents stays usable if one of its files is malformed.
+            let is_foreign =
+                !self.layout.uses_roles_folder() && !String::from_utf8_lossy(bytes).contains("anthill");
+            if is_foreign && self.parsed.role_files.len() == roles {
+                skipped.extend(self.parsed.flaws.drain(errors..));
+                self.parsed.is_partial = was_partial;
             }
         }
+        if self.parsed.role_files.is_empty() {
+            self.parsed.is_partial |= !skipped.is_empty();
+            return self.parsed.flaws.append(&mut skipped);
+        }
+        for mut error in skipped {
+            error.message.insert_str(0, "this file is ignored: ");
+            self.parsed.warnings.push(error);
+        }
+    }
+
+    fn read_role(&mut self, bytes: &[u8]) {
+        let Some(text) = self.decode_text(bytes) else {
+            return;
+        };
+        // A prompt must not depend on the line endings of a checkout.
+        let text = text.replace("\r\n", "\n").replace('\r', "\n");
+        match front_matter::read(&text) {
+            Ok(file) if !self.defines_role(&file) => {}
+            Ok(file) => match self.role_name(&file) {
+                Some(name) => self.add_role(name, file),
+                None => self.parsed.is_partial = true,
+            },
+            Err(misread) => self.report_parse_error(&misread),
+        }
+    }
+
+    /// Reports a file's warnings, records what kind of agent it describes, and returns its tools.
+    fn register_agent(&mut self, name: &str, file: &RoleFile<'_>) -> Vec<String> {
+        let subagents = orchestrators::subagent_rules(file);
+        for note in file.warnings(subagents.is_some()) {
+            self.warn(note.line, note.message, note.remedy);
+        }
+        let tools = self.granted_tools(file);
+        let own = file.front.anthill.as_ref();
+        if file.is_agent_file() {
+            self.agent_files.insert(name.to_owned());
+        }
+        if own.is_some_and(AnthillKeys::runs_coding_agent) {
+            self.parsed.bundle.set_coding_agent(name);
+        }
+        let may_delegate = tools.iter().any(|tool| tool == DELEGATE) && !self.is_bundle_tool(DELEGATE);
+        if let Some(rules) =
+            subagents.filter(|_| may_delegate && own.is_none_or(|own| own.delegates.is_empty()))
+        {
+            self.orchestrators.insert(name.to_owned(), rules);
+        }
+        tools
     }
 
     /// Whether a Markdown file is a role, and not documentation that is stored beside roles.
@@ -116,13 +162,7 @@ impl BundleReader<'_> {
 
     fn add_role(&mut self, name: String, file: RoleFile<'_>) {
         let at = |key: &str| line_of(file.head, key) + 1;
-        for note in file.warnings() {
-            self.warn(note.line, note.message, note.remedy);
-        }
-        if file.is_agent_file() {
-            self.agent_files.insert(name.clone());
-        }
-        let tools = self.granted_tools(&file);
+        let tools = self.register_agent(&name, &file);
         let FrontMatter {
             description, anthill, ..
         } = file.front;
@@ -143,7 +183,7 @@ impl BundleReader<'_> {
         }
         let mut role = RoleSpec {
             description: description.unwrap_or_default(),
-            run: own.run.map(|run| run.0).unwrap_or_default(),
+            run: own.run.map(|run| run.runner).unwrap_or_default(),
             models: own.models,
             settings: ModelSettings {
                 reasoning_effort: own.reasoning_effort,

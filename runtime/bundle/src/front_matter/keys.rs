@@ -82,7 +82,8 @@ pub(super) fn ignored_key_warning(key: &str, value: &Value) -> Option<(String, &
             "use a policy to restrict tool calls, and `checks` to verify the output"
         }
         "mcpServers" | "mcp-servers" => "define the tools that the role needs in a bundle's `tools/`",
-        "handoffs" | "agents" => "use a plan to connect roles",
+        "handoffs" => "use a plan to connect roles",
+        "agents" => "add `agent` to `tools`",
         "allowed-tools" | "allowedTools" => "rename it to `tools`",
         _ if list_contains(ANTHILL_ONLY_KEYS, key) || key == "fields" => "move it under `anthill:`",
         _ => "make sure that the role does not depend on it",

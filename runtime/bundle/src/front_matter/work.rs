@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use anthill_contracts::job::bundle::{CheckSpec, RoleRunner, WorkerRun};
-use anthill_contracts::ports::program::{Permits, Program, ProgramIoFormat};
+use anthill_contracts::job::coding_agent::KNOWN_AGENTS;
+use anthill_contracts::ports::program::{ENDPOINT_HOST, Network, Permits, Program, ProgramIoFormat};
 use anthill_contracts::secret::SecretRef;
 use schemars::JsonSchema;
 use serde::de::value::MapAccessDeserializer;
@@ -15,7 +16,11 @@ use serde::{Deserialize, Deserializer};
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
 #[schemars(with = "RunForm")]
 #[schemars(rename = "RunText")]
-pub struct RunSetting(pub RoleRunner);
+pub struct RunSetting {
+    pub runner: RoleRunner,
+    /// Whether the program speaks the Agent Client Protocol.
+    pub is_coding_agent: bool,
+}
 
 /// The program, worker or native role that does the work.
 #[derive(JsonSchema)]
@@ -24,6 +29,19 @@ pub struct RunSetting(pub RoleRunner);
 enum RunForm {
     /// A program in the bundle or installed on the machine.
     Program(Program),
+    /// A coding agent that speaks the Agent Client Protocol.
+    Agent {
+        /// `claude`, `codex`, or the command that starts any other agent.
+        agent: AgentCommand,
+        /// Environment variables passed through from the runtime.
+        env: Option<Vec<String>>,
+        /// Environment variables that contain secrets, each with the source of its value.
+        secrets: Option<BTreeMap<String, SecretRef>>,
+        /// Maximum run time in seconds, without the time that model calls take. Default: 3600.
+        seconds_max: Option<u32>,
+        /// Permissions and resource limits.
+        may: Option<Permits>,
+    },
     /// A worker that leases the role's tasks from a daemon.
     Worker {
         /// Its settings; may be `{}`.
@@ -34,6 +52,19 @@ enum RunForm {
         /// Its registered name.
         native: String,
     },
+}
+
+/// A coding agent.
+#[derive(Deserialize, JsonSchema)]
+#[serde(
+    untagged,
+    expecting = "expected `claude`, `codex` or a command such as `[gemini, --acp]`"
+)]
+enum AgentCommand {
+    /// Its name.
+    Name(String),
+    /// Its program and arguments.
+    Command(Vec<String>),
 }
 
 /// A check on a role's work.
@@ -62,12 +93,19 @@ pub struct CheckSetting(pub CheckSpec);
 impl<'de> Deserialize<'de> for RunSetting {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_any(RunnerVisitor {
-            expected: "`program: [NAME, ARGUMENT..]`, `worker: {}` or `native: NAME`",
-            convert: |work| match work {
-                RunnerForm::Program(program) => Some(Self(RoleRunner::Program(program))),
-                RunnerForm::Native(name) => Some(Self(RoleRunner::Native(name))),
-                RunnerForm::Worker(worker) => Some(Self(RoleRunner::Worker(worker))),
-                RunnerForm::Opinion(_) | RunnerForm::Name(_) => None,
+            expected: "`program: [NAME, ARGUMENT..]`, `agent: NAME`, `worker: {}` or `native: NAME`",
+            convert: |work| {
+                let is_coding_agent = matches!(work, RunnerForm::Agent(_));
+                let runner = match work {
+                    RunnerForm::Program(program) | RunnerForm::Agent(program) => RoleRunner::Program(program),
+                    RunnerForm::Native(name) => RoleRunner::Native(name),
+                    RunnerForm::Worker(worker) => RoleRunner::Worker(worker),
+                    RunnerForm::Opinion(_) | RunnerForm::Name(_) => return None,
+                };
+                Some(Self {
+                    runner,
+                    is_coding_agent,
+                })
             },
         })
     }
@@ -81,7 +119,7 @@ impl<'de> Deserialize<'de> for CheckSetting {
                 RunnerForm::Program(program) => Some(Self(CheckSpec::Program(program))),
                 RunnerForm::Opinion(role) => Some(Self(CheckSpec::Opinion(role))),
                 RunnerForm::Name(name) => Some(Self(CheckSpec::Native(name))),
-                RunnerForm::Native(_) | RunnerForm::Worker(_) => None,
+                RunnerForm::Agent(_) | RunnerForm::Native(_) | RunnerForm::Worker(_) => None,
             },
         })
     }
@@ -91,6 +129,8 @@ impl<'de> Deserialize<'de> for CheckSetting {
 enum RunnerForm {
     /// `program: [NAME, ARGUMENT..]`, with the program's other settings.
     Program(Program),
+    /// `agent: NAME`, with the same settings.
+    Agent(Program),
     Worker(WorkerRun),
     /// `native: NAME`.
     Native(String),
@@ -142,6 +182,7 @@ impl<'de, T> Visitor<'de> for RunnerVisitor<T> {
 #[serde(deny_unknown_fields)]
 struct WorkKeys {
     program: Option<Vec<String>>,
+    agent: Option<AgentCommand>,
     worker: Option<WorkerRun>,
     native: Option<String>,
     opinion: Option<String>,
@@ -155,6 +196,44 @@ struct WorkKeys {
     secrets: BTreeMap<String, SecretRef>,
     #[serde(default)]
     may: Permits,
+}
+
+impl AgentCommand {
+    /// Returns the agent's program, with the other `settings` of `run`.
+    fn into_program(self, settings: Program, seconds_max: Option<u32>) -> Result<Program, String> {
+        let argv = match self {
+            Self::Command(argv) if argv.first().is_some_and(|name| !name.is_empty()) => argv,
+            Self::Command(_) => return Err("invalid agent: expected at least a program name".to_owned()),
+            Self::Name(name) => {
+                let known = KNOWN_AGENTS.iter().find(|agent| agent.name == name).ok_or_else(|| {
+                    format!("unknown agent `{name}`: expected `claude`, `codex` or a command such as `[{name}, --acp]`")
+                })?;
+                vec![known.program.to_owned()]
+            }
+        };
+        if settings.speaks != ProgramIoFormat::default() {
+            return Err("`speaks` does not apply to an agent".to_owned());
+        }
+        let mut hosts = match settings.may.network {
+            Network::All(true) => {
+                return Err("invalid `network` for an agent: expected a list of hosts".to_owned());
+            }
+            Network::All(false) => Vec::new(),
+            Network::Hosts(hosts) => hosts,
+        };
+        hosts.retain(|host| host != ENDPOINT_HOST);
+        hosts.push(ENDPOINT_HOST.to_owned());
+        Ok(Program {
+            argv,
+            seconds_max: seconds_max.unwrap_or(WorkerRun::default().seconds_max),
+            speaks: ProgramIoFormat::Text,
+            may: Permits {
+                network: Network::Hosts(hosts),
+                ..settings.may
+            },
+            ..settings
+        })
+    }
 }
 
 impl WorkKeys {
@@ -171,6 +250,11 @@ impl WorkKeys {
             secrets: self.secrets,
             may: self.may,
         };
+        if let Some(agent) = self.agent {
+            let has_other = names_program || self.worker.is_some() || self.native.or(self.opinion).is_some();
+            let program = agent.into_program(program, self.seconds_max)?;
+            return Ok((!has_other).then_some(RunnerForm::Agent(program)));
+        }
         if let Some(worker) = self.worker {
             if !(1..=Program::SECONDS_MAX).contains(&worker.seconds_max) {
                 return Err(format!(

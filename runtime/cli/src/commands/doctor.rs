@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
+use anthill_contracts::job::coding_agent::KNOWN_AGENTS;
 use anthill_contracts::job::spec::InputSpec;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::model::{ModelError, Models};
@@ -116,6 +117,7 @@ pub(super) fn doctor(
         sandbox_check(anthill_programs::enforcement()),
         host_lists_check(anthill_programs::check_host_lists()),
         workspaces_check(),
+        coding_agents_check(),
     ];
     checks.extend(memory_check());
     let noexec = anthill_daemon::bundles::noexec_warnings(&config.data.dir).into_iter();
@@ -145,6 +147,25 @@ pub(super) fn doctor(
         Some(problem) => Err(problem.into()),
         None => Ok(0),
     }
+}
+
+/// Reports which coding agents are installed. A missing one is no warning, because few jobs need them.
+fn coding_agents_check() -> DoctorCheck {
+    let states = KNOWN_AGENTS.iter().map(|agent| {
+        if anthill_daemon::bundles::has_program(agent.program) {
+            format!("`{}` is installed", agent.name)
+        } else {
+            format!(
+                "`{}` is missing: a role that runs it needs `{}`",
+                agent.name, agent.install
+            )
+        }
+    });
+    DoctorCheck::new(
+        "coding agents",
+        DoctorVerdict::Good,
+        states.collect::<Vec<_>>().join("; "),
+    )
 }
 
 fn print_checks(

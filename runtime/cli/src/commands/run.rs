@@ -139,7 +139,13 @@ pub(super) fn warn_about_agents(spec: &JobSpec) {
                 ),
             }
         )),
-        (Some(_), _) if !roles.bundle().roles.values().any(|role| edits(role)) => {
+        (Some(_), _)
+            if !roles
+                .bundle()
+                .roles
+                .values()
+                .any(|role| edits(role) || matches!(role.run, RoleRunner::Program(_))) =>
+        {
             notices::notice(
                 "warning: no role can edit the workspace; give one `Edit`, `Write` or `Bash` in `tools`",
             );

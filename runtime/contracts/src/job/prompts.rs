@@ -41,6 +41,8 @@ pub enum TaskWarning {
     /// anthill refused a request from the task's program, which may have ignored the error. Holds the reason for the
     /// refusal.
     CallRefused(String),
+    /// A coding agent could not load its session after a restart. Holds the reason.
+    SessionLost(String),
 }
 
 impl fmt::Display for TaskWarning {
@@ -52,6 +54,9 @@ impl fmt::Display for TaskWarning {
             }
             Self::ResultUnread => "the model answered without reading all of a long tool result",
             Self::ContextShortened => "earlier results or turns were left out to fit the context limit",
+            Self::SessionLost(reason) => {
+                return write!(f, "its agent started over with its files, because {reason}");
+            }
             Self::CallRefused(reason) => return write!(f, "one of its requests was refused: {reason}"),
         })
     }

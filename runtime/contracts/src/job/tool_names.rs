@@ -1,6 +1,7 @@
 //! Tool names, as used to grant tools to roles and to match them in policies.
 
 use crate::digest::Digest;
+use crate::job::wait::DELEGATE;
 use crate::ports::tool::{TOOL_NAME_CHARS_MAX, is_tool_name};
 
 /// The default tools of an agent file that has no `tools` key. Tools that change files are offered only in a job with a
@@ -22,7 +23,7 @@ pub const SKILL: &str = "skill";
 
 /// Maps the tool names of coding assistants to the equivalent built-in tools. Each key is a space-separated
 /// list of lowercase names.
-pub const ALIASES: [(&str, &[&str]); 11] = [
+pub const ALIASES: [(&str, &[&str]); 12] = [
     (
         "read read/* read/readfile search/readfile readfile view notebookread",
         &["read_file"],
@@ -39,7 +40,10 @@ pub const ALIASES: [(&str, &[&str]); 11] = [
         "ls list list_dir search/listdirectory listdirectory",
         &["list_files"],
     ),
-    ("search search/*", &["glob", "grep", "list_files", "search"]),
+    (
+        "search search/*",
+        &["glob", "grep", "list_files", "read_file", "search"],
+    ),
     (
         "write create createfile create_file edit/createfile edit/createdirectory",
         &["write_file"],
@@ -58,6 +62,10 @@ pub const ALIASES: [(&str, &[&str]); 11] = [
         &["bash"],
     ),
     ("changes search/changes git_diff git_status", &["show_changes"]),
+    (
+        "task agent agent/* agent/runsubagent runsubagent custom-agent",
+        &[DELEGATE],
+    ),
     ("all", &DEFAULTS),
 ];
 
@@ -88,7 +96,8 @@ pub fn full_mcp_tool_name(server: &str, tool: &str) -> String {
     format!("mcp__{server}__{tool}").replace(is_replaced, "_")
 }
 
-fn shorten_name(name: &str) -> String {
+/// Shortens a tool name to the length that providers accept.
+pub fn shorten_name(name: &str) -> String {
     if name.len() <= TOOL_NAME_CHARS_MAX {
         return name.to_owned();
     }

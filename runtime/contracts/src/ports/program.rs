@@ -81,6 +81,9 @@ pub struct Permits {
 /// The entry of `may.network` that lets a program reach the model endpoint.
 pub const ENDPOINT_HOST: &str = "model-endpoint";
 
+/// The model endpoint's origin within the network namespace of a program.
+pub const ENDPOINT_ORIGIN: &str = "http://127.0.0.1:31280";
+
 /// Maximum size of a request to the model endpoint, which may contain images.
 pub const ENDPOINT_BYTES_MAX: usize = 32 * 1024 * 1024;
 
@@ -238,6 +241,19 @@ pub const GOAL_VARIABLE: &str = "ANTHILL_GOAL";
 /// The environment variable with the name of the task's item, such as the path of a document.
 pub const ITEM_VARIABLE: &str = "ANTHILL_ITEM";
 
+/// The environment variable with the role's name. It is set only for the program that runs the role.
+pub const ROLE_VARIABLE: &str = "ANTHILL_ROLE";
+
+/// The environment variable with the text of a subtask, or else with the goal and the plan node's instructions.
+pub const ASSIGNMENT_VARIABLE: &str = "ANTHILL_ASSIGNMENT";
+
+/// The environment variable with the task's lessons, one per line, for a text program that does not use the model endpoint.
+pub const LESSONS_VARIABLE: &str = "ANTHILL_LESSONS";
+
+/// The environment variable that is set for a coding agent that may call its provider with its own login. Its clients
+/// are not pointed at the model endpoint.
+pub const OWN_LOGIN_VARIABLE: &str = "ANTHILL_OWN_LOGIN";
+
 /// Starts programs.
 pub trait Programs: Send + Sync {
     /// Starts a program in its bundle's directory, with `variables` in addition to the ones that the program requests.
@@ -276,7 +292,15 @@ pub trait Process: Send {
     fn hint(&self, _failure: &str) -> Option<String> {
         None
     }
+
+    /// Returns the filter that redacts the program's secrets in its output, if it has any.
+    fn output_filter(&self) -> Option<OutputFilter> {
+        None
+    }
 }
+
+/// Returns bytes with a program's secrets redacted.
+pub type OutputFilter = Arc<dyn Fn(&[u8]) -> Vec<u8> + Send + Sync>;
 
 /// Input for a program.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -3,6 +3,7 @@
 //! Changes are passed as blobs whose format is private to the implementation. All methods block, except
 //! [`Workspace::call`].
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -49,6 +50,44 @@ pub trait Workspace: Send + Sync {
         files: &ProgramFiles,
         variables: &ProgramEnv,
     ) -> Result<Box<dyn Process>, AgentFailure>;
+
+    /// Writes this copy to a directory in which a role's program works.
+    fn open_site(self: Arc<Self>) -> Result<Arc<dyn ProgramSite>, AgentFailure> {
+        Err(AgentFailure::defect(
+            "this workspace cannot host a role's program",
+        ))
+    }
+}
+
+/// The path of the home directory of a program in a [`ProgramSite`]. It is the same on every node.
+pub const SITE_HOME: &str = "/anthill/home";
+
+/// The contents of regular files, by path within a home directory.
+pub type HomeFiles = BTreeMap<String, Vec<u8>>;
+
+/// The directories in which a role's program works: its task's copy of the workspace, and its home. They are removed
+/// when this is dropped.
+pub trait ProgramSite: Send + Sync {
+    /// Starts the program.
+    fn start(
+        &self,
+        program: &Program,
+        files: &ProgramFiles,
+        variables: &ProgramEnv,
+    ) -> Result<Box<dyn Process>, AgentFailure>;
+
+    /// Returns the path at which the started program sees the copy, or `None` if it runs without a [`SandboxView`].
+    fn view_path(&self) -> Option<PathBuf>;
+
+    /// Applies the program's changes since the last call to the task's copy. Returns a diff of them as `text`, or the
+    /// reason why they cannot be kept.
+    fn take_changes(&self) -> WorkspaceCallOutcome;
+
+    /// Reads the files below these directories of [`SITE_HOME`]. With an empty list, reads all files except caches.
+    fn read_home(&self, directories: &[&str]) -> Result<HomeFiles, String>;
+
+    /// Adds files to [`SITE_HOME`].
+    fn write_home(&self, files: &HomeFiles) -> Result<(), String>;
 }
 
 /// The permissions and inputs of the programs that run in a workspace.
@@ -114,6 +153,13 @@ pub struct SandboxView {
     /// An overlay layer. If set, the real directory at `path` is visible beneath the copy, except where this layer has a
     /// whiteout.
     pub mask: Option<PathBuf>,
+}
+
+impl SandboxView {
+    /// Returns the directory that programs see as [`SITE_HOME`], if it exists.
+    pub fn site_home(&self) -> PathBuf {
+        self.state.join("home")
+    }
 }
 
 /// A description of the limitations of programs that run without a [`SandboxView`].

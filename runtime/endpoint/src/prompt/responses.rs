@@ -7,6 +7,7 @@ use super::{
     split_data_url,
 };
 use crate::json::{Object, ParseResult, object, parse_field, to_raw};
+use crate::namespaces;
 
 pub(super) fn read(prompt: &mut Prompt, body: &mut Object) -> ParseResult<()> {
     if let Some(text) = body
@@ -27,7 +28,7 @@ pub(super) fn read(prompt: &mut Prompt, body: &mut Object) -> ParseResult<()> {
     for item in body.take::<Vec<Object>>("input")?.unwrap_or_default() {
         read_item(prompt, item)?;
     }
-    for tool in body.take::<Vec<Object>>("tools")?.unwrap_or_default() {
+    for tool in namespaces::flatten(body.take("tools")?.unwrap_or_default()) {
         match tool.text("type").as_str() {
             "function" => prompt.add_tool(tool, "parameters", false)?,
             "custom" => prompt.add_tool(tool, "format", true)?,
@@ -61,9 +62,10 @@ fn read_item(prompt: &mut Prompt, mut item: Object) -> ParseResult<()> {
         }
         kind @ ("function_call" | "custom_tool_call") => {
             let is_custom = kind == "custom_tool_call";
+            let namespace: String = item.take("namespace")?.unwrap_or_default();
             prompt.items.push(PromptItem::Call(ToolUse {
                 id: item.take_required("call_id")?,
-                name: item.take_required("name")?,
+                name: namespaces::qualified_name(&namespace, &item.take_required::<String>("name")?),
                 arguments: item.take_required(if is_custom { "input" } else { "arguments" })?,
                 is_custom,
             }));

@@ -12,7 +12,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anthill_contracts::ports::program::Permits;
-use anthill_contracts::ports::workspace::SandboxView;
+use anthill_contracts::ports::workspace::{SITE_HOME, SandboxView};
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
@@ -137,6 +137,11 @@ impl Sandbox {
             add_links(path, &mut links);
         }
         links.retain(|link, _| is_free(link) && !link.starts_with("/proc"));
+        let mut home = home;
+        if view.site_home().is_dir() {
+            home = SITE_HOME.as_ref();
+            mounts.insert(home.to_owned(), Mount::Writable(view.site_home()));
+        }
         for (name, value) in [("HOME", home), ("TMPDIR", temporary)] {
             command.env(name, value);
         }

@@ -11,7 +11,7 @@ use anthill_contracts::ports::program::{Process, Program, ProgramEnv, ProgramFil
 use anthill_contracts::ports::sources::SourcesRef;
 use anthill_contracts::ports::tool::{EffectClass, ToolSpec};
 use anthill_contracts::ports::workspace::{
-    ApplyPatchError, RebaseOutcome, Workspace, WorkspaceCallOutcome, WorkspaceCommandConfig,
+    ApplyPatchError, ProgramSite, RebaseOutcome, Workspace, WorkspaceCallOutcome, WorkspaceCommandConfig,
     WorkspacePrograms,
 };
 use futures::future::BoxFuture;
@@ -29,6 +29,7 @@ use anthill_documents::workspace::{apply, merge, patch};
 mod bash;
 mod edits;
 mod environment;
+mod site;
 
 /// Extra time for writing the files before a command and reading them afterwards.
 const OVERHEAD: Duration = Duration::from_mins(2);
@@ -108,14 +109,7 @@ impl WorkingCopy {
     async fn call_tool(&self, tool: String, arguments: Value) -> Result<WorkspaceCallOutcome, String> {
         let (text, changes) = self.run(tool, arguments).await?;
         let before = self.files();
-        let (after, edit) = bash::run_blocking(move || {
-            let mut after = FileTree::clone(&before);
-            after.apply_changes(changes);
-            after.check_size()?;
-            let edit = encode(&before.changes_to(&after));
-            Ok((after, edit))
-        })
-        .await?;
+        let (after, edit) = bash::run_blocking(move || with_changes(&before, changes)).await?;
         if edit.is_some() {
             *self.lock() = Arc::new(after);
         }
@@ -180,6 +174,19 @@ impl Workspace for WorkingCopy {
     ) -> Result<Box<dyn Process>, AgentFailure> {
         self.shell.start(&self.files(), program, files, variables)
     }
+
+    fn open_site(self: Arc<Self>) -> Result<Arc<dyn ProgramSite>, AgentFailure> {
+        Ok(Arc::new(site::CheckedOutSite::new(self)?))
+    }
+}
+
+/// Returns the changed tree, and the stored form of the changes if there are any.
+fn with_changes(before: &FileTree, changes: FileChanges) -> Result<(FileTree, Option<Blob>), String> {
+    let mut after = before.clone();
+    after.apply_changes(changes);
+    after.check_size()?;
+    let edit = encode(&before.changes_to(&after));
+    Ok((after, edit))
 }
 
 fn parse_arguments<T: DeserializeOwned>(arguments: &Value) -> Result<T, String> {

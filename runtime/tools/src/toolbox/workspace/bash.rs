@@ -203,7 +203,7 @@ impl WorkspaceShell {
         }))
     }
 
-    fn check_out(&self, files: &FileTree) -> Result<CommandEnvironment, AgentFailure> {
+    pub(super) fn check_out(&self, files: &FileTree) -> Result<CommandEnvironment, AgentFailure> {
         let mut site = CommandEnvironment::new(Arc::clone(&self.project), Arc::clone(&self.programs), files)?;
         site.needs_reset_notice = self.is_used.load(Ordering::Relaxed);
         Ok(site)

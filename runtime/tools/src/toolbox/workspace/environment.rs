@@ -17,6 +17,9 @@ use anthill_documents::workspace::checkout::Checkout;
 use anthill_documents::workspace::mask::{OverlayMask, WorkspaceProject};
 use anthill_documents::workspace::tree::{FileChanges, FileTree};
 
+/// The path at which a role's program sees a copy whose original is not on this machine.
+const DEFAULT_PATH: &str = "/anthill/workspace";
+
 /// A working copy on disk, with the other state that persists between its commands.
 pub(super) struct CommandEnvironment {
     project: Arc<WorkspaceProject>,
@@ -61,6 +64,20 @@ impl CommandEnvironment {
             is_for_check: false,
             needs_reset_notice: false,
         })
+    }
+
+    /// Gives programs a home, and paths that are the same in every run. Returns the home's directory.
+    pub(super) fn add_home(&mut self) -> Result<PathBuf, AgentFailure> {
+        if self.project.commands.origin.is_none() {
+            self.view.path = DEFAULT_PATH.into();
+        }
+        std::fs::create_dir(self.view.site_home()).map_err(write_error)?;
+        Ok(self.view.site_home())
+    }
+
+    /// Returns the path at which programs see the copy, unless they run without a view.
+    pub(super) fn view_path(&self) -> Option<&Path> {
+        (!self.is_view_unavailable).then_some(&self.view.path)
     }
 
     /// Updates the files on disk to match `tree`.

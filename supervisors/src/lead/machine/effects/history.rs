@@ -53,6 +53,11 @@ impl<B: MutantConfig> Lead<B> {
         self.role_of(task_id).is_some_and(|role| role.is_model())
     }
 
+    pub(crate) fn runs_coding_agent(&self, task_id: TaskId) -> bool {
+        self.role_of(task_id)
+            .is_some_and(|role| self.roles.bundle().is_coding_agent(&role.name))
+    }
+
     /// Returns the calls made by tasks that `task_id` may be replacing. There are two kinds of such task: those with the same
     /// item in a plan node that was dropped by a new subplan round or a plan repair, and those in the same `map` node whose
     /// items are no longer listed.

@@ -288,7 +288,8 @@ impl<B: MutantConfig> Lead<B> {
     /// Whether a repeated call may be accidental. True if a model makes it, unless the tool is declared as repeatable.
     fn may_repeat_by_mistake(&self, task_id: TaskId, intent: &CallIntent) -> bool {
         let tool = self.roles.own_tools().tools.get(&intent.call.tool);
-        self.runs_model(task_id) && tool.is_none_or(|tool| tool.repeats != Repeats::Allowed)
+        (self.runs_model(task_id) || self.runs_coding_agent(task_id))
+            && tool.is_none_or(|tool| tool.repeats != Repeats::Allowed)
     }
 
     fn calls_of_run(&self, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {

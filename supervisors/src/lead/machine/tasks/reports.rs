@@ -73,9 +73,10 @@ impl<B: MutantConfig> Lead<B> {
                 version,
                 body,
                 lessons,
+                edit,
             } => {
                 self.journal.stage_lessons(from.task_id, lessons, &body);
-                self.on_posted(from, version, body);
+                self.on_posted(from, version, body, edit);
             }
             AgentEvent::Reviewed { review } => self.on_reviewed(from, review),
             AgentEvent::Merged(merged) => {
@@ -148,7 +149,13 @@ impl<B: MutantConfig> Lead<B> {
         true
     }
 
-    fn on_posted(&mut self, from: AgentKey, version: Arc<ArtifactVersion>, body: Blob) {
+    fn on_posted(
+        &mut self,
+        from: AgentKey,
+        version: Arc<ArtifactVersion>,
+        body: Blob,
+        edit: Option<Box<Blob>>,
+    ) {
         self.phases.remove_agent(from);
         self.has_progressed = true;
         let task_id = from.task_id;
@@ -167,6 +174,9 @@ impl<B: MutantConfig> Lead<B> {
                 concerns_job: true,
             };
             return self.on_failed(from, failure);
+        }
+        if let Some(edit) = edit {
+            self.record_files(task_id, EDITS, *edit);
         }
         let known = self
             .journal
@@ -231,7 +241,8 @@ impl<B: MutantConfig> Lead<B> {
         }
         let rounds_max = self.task_context().rounds_max(task_id);
         // A model revises its work in the same conversation, whereas a program runs again from the start.
-        let starts_over = self.role_of(task_id).is_some_and(|role| !role.is_model());
+        let starts_over =
+            self.role_of(task_id).is_some_and(|role| !role.is_model()) && !self.runs_coding_agent(task_id);
         if accepted {
             self.merge_files(task_id);
             self.complete_task(task_id, changes::accepted_output(&self.journal.job, task_id));

@@ -602,6 +602,7 @@ impl World {
         self.report(
             key,
             AgentEvent::Posted {
+                edit: None,
                 version: Arc::new(version),
                 body,
                 lessons: self.behaviour.lessons.clone(),

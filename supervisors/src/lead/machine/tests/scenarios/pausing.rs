@@ -65,6 +65,7 @@ fn post(told: &mut Told, node: &str) -> AgentKey {
     told.report(
         from,
         AgentEvent::Posted {
+            edit: None,
             version,
             body,
             lessons: Vec::new(),

@@ -109,6 +109,7 @@ fn post(told: &mut Told, node: &str, text: &str) {
     let body = Blob::new(text.as_bytes().to_vec());
     let number = plan.round + 1;
     let news = AgentEvent::Posted {
+        edit: None,
         version: version(node, number, None, &body, change),
         body,
         lessons: Vec::new(),
