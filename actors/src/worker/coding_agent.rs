@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use agent_client_protocol_schema::SessionId;
+use agent_client_protocol_schema::{MessageId, SessionId};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::budget::Amount;
@@ -75,8 +75,9 @@ struct RunState {
     session: Option<(SessionId, bool)>,
     /// Whether a prompt is in progress. Updates at other times repeat the history of a loaded session.
     is_prompted: bool,
-    /// The text that the agent has written since its last tool call.
+    /// The agent's latest message since its last tool call, and that message's ID.
     message: String,
+    message_id: Option<MessageId>,
     /// The agent's own tool calls in this turn.
     calls: BTreeMap<Arc<str>, TrackedCall>,
     /// The IDs of the tool calls in the conversation's latest model reply.

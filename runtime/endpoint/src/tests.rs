@@ -175,6 +175,43 @@ fn custom_tool() -> Value {
 }
 
 #[test]
+fn namespaces_and_tool_search_become_functions_and_back() {
+    let group = |name: &str| json!({ "type": "namespace", "name": name, "tools": [{ "type": "function", "name": "list" }] });
+    let search = json!({ "type": "tool_search", "execution": "client", "parameters": { "type": "object" } });
+    let body = json!({ "tools": [group("rooms"), search], "input": [
+        { "role": "user", "content": "Hi" },
+        { "type": "tool_search_call", "call_id": "a", "execution": "client", "arguments": { "query": "desks" } },
+        { "type": "tool_search_output", "call_id": "a", "execution": "client", "tools": [group("desks"), group("rooms")] },
+        { "type": "function_call", "call_id": "b", "namespace": "rooms", "name": "list", "arguments": "{}" },
+        { "type": "function_call_output", "call_id": "b", "output": "None." },
+    ] })
+    .to_string();
+    let upstream = sent(Responses, Messages, &body).expect("a translation").body;
+    let names: Vec<String> = upstream
+        .list("tools")
+        .iter()
+        .map(|tool| tool.text("name"))
+        .collect();
+    assert_eq!(names, ["rooms__list", "tool_search", "desks__list"]);
+    assert!(
+        upstream.to_string().contains(r#""id":"b","name":"rooms__list""#),
+        "{upstream}"
+    );
+
+    let call = |name: &str| json!({ "id": name, "name": name, "args": { "query": "x" } });
+    let reply = json!({ "calls": [call("desks__list"), call("tool_search")] });
+    let output = ModelOutput::from_reply(serde_json::from_value(reply).expect("a reply"));
+    let response: Value =
+        serde_json::from_str(&output.response_body(&request(Responses, &body))).expect("JSON");
+    let [function, search] = [0, 1].map(|index| &response["output"][index]);
+    assert_eq!([&function["namespace"], &function["name"]], ["desks", "list"]);
+    assert_eq!(
+        [&search["type"], &search["arguments"]["query"]],
+        ["tool_search_call", "x"]
+    );
+}
+
+#[test]
 fn settings_are_translated_to_their_equivalents() {
     let translated = [
         (

@@ -10,7 +10,7 @@ use crate::json::{Object, ParseResult};
 use crate::prompt::Prompt;
 pub use crate::prompt::drop_model_settings;
 use crate::request::{add_instructions, body, conversation_field};
-use crate::{StopSequences, namespaces, references, survey};
+use crate::{StopSequences, references, responses_tools, survey};
 
 /// Known request fields that do not change the price. They can be passed through, but not translated.
 const KNOWN_FIELDS: [&str; 12] = [
@@ -104,7 +104,7 @@ pub fn unknown_field(request: &RawRequest) -> Option<String> {
 
 /// Returns the names of a request's tools that take free text.
 pub fn custom_tools(request: &RawRequest) -> Vec<String> {
-    let tools = namespaces::flatten(Object::parse(&request.fields).list("tools"));
+    let tools = responses_tools::flatten(responses_tools::declared(request));
     let custom = tools
         .iter()
         .filter(|tool| request.api != ModelApi::Messages && tool.text("type") == "custom");

@@ -71,11 +71,14 @@ def guide(world: World) -> None:
         ],
         "Fix total.": [Round(["sed -i 's/cents > FREE/cents >= FREE/' cart.py"])],
     }
-    members = threading.Barrier(2, timeout=120)
-    requests = world.provider.requests
-    world.provider.on_request = lambda: (
-        None if len(requests) not in (2, 3) or members.wait() else None
-    )
+    members = threading.Barrier(2, timeout=90)
+
+    def meet() -> None:
+        """Holds each member's first call until the other has made its own."""
+        if len(world.provider.requests) in (2, 3):
+            members.wait()
+
+    world.provider.on_request = meet
     script = GUIDE[0].split("\n", 1)[1].replace("anthropic/claude-sonnet-4-5", "mock/m")
     if world.agent == "toy":
         script = script.replace("agent: $agent", f"agent: {world.command()}")
@@ -214,6 +217,31 @@ def delegation(world: World) -> None:
     assert "Written." in world.provider.requests[-1]
 
 
+def programs(world: World) -> None:
+    script = 'echo "$HOME $ANTHILL_ASSIGNMENT $ANTHILL_LESSONS" >&2; kill -9 $$'
+    role = f"anthill: {{run: {{program: [sh, -c, '{script}'], speaks: text}}}}"
+    world.write("team/roles/coder.md", f"---\n{role}\n---")
+    world.shell("anthill knowledge contribute work/coder --do 'Mind the barcode.'")
+    for flags in ["", "--input project --workspace"] * 6:
+        world.run(flags, None)
+        job = world.json("job list")["jobs"][0]["job_id"]
+        events = world.shell(f"anthill job events {job} --json")
+        homes = re.findall(r": (/\S+) GOAL", events)
+        assert len(homes) > 1 and len(set(homes)) == 1, events
+        if flags and "GOAL Tip: Mind the barcode" in events:
+            return
+    raise AssertionError("the lesson never arrived")
+
+
+def missing(world: World) -> None:
+    world.agent = "codex"
+    world.role()
+    world.environment["PATH"] = world.environment["PATH"].split(":")[0] + ":/bin"
+    install = "npm install -g @agentclientprotocol/codex-acp"
+    assert install in world.run(code=None)
+    assert install in world.shell("anthill doctor")
+
+
 def budget(world: World) -> None:
     world.role()
     world.provider.scripts = {"GOAL": append(*map(str, range(60)))}
@@ -298,7 +326,7 @@ Scenario = Callable[[World], None]
 SHARED: list[Scenario] = [guide, transcript, secrets, rejection, approvals, withheld]
 SHARED += [writes, delegation, budget, refusal, cancel, chat]
 OWN: dict[str, list[Scenario]] = {
-    "toy": [unasked, lazy, forgetful, login],
+    "toy": [unasked, lazy, forgetful, login, programs, missing],
     "claude": [clis],
     "codex": [],
 }

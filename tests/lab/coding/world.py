@@ -27,7 +27,7 @@ models.prices."mock/*" = {{ usd_per_million_in = 1.0, usd_per_million_out = 4.0 
 
 
 def wait_for(condition: Callable[[], Any], what: str) -> Any:
-    deadline = time.monotonic() + float(os.environ.get("WAIT_SECONDS", 180))
+    deadline = time.monotonic() + float(os.environ.get("WAIT_SECONDS", "180"))
     while not (found := condition()):
         assert time.monotonic() < deadline, f"timed out waiting for {what}"
         time.sleep(0.1)
@@ -42,12 +42,14 @@ class World:
         self.daemon: subprocess.Popen[bytes] | None = None
         self.url = ""
         self.environment = {
-            "PATH": f"{anthill.parent}:{os.environ['PATH']}",
+            "PATH": f"{folder}/bin:{os.environ['PATH']}",
             "ANTHILL_CONFIG": str(folder / "anthill.toml"),
             "PROVIDER_KEY": "key-of-the-provider",
             "TEAM_TOKEN": "token-of-the-team",
             "OPENAI_API_KEY": "key-of-a-login",
         }
+        (folder / "bin").mkdir()
+        (folder / "bin/anthill").symlink_to(anthill)
         port = self.provider.server_port
         shutil.copytree(ROOT / "examples/code-change/project", folder / "project")
         self.write("anthill.toml", CONFIG.format(kind=kind, port=port))
@@ -113,7 +115,7 @@ class World:
         assert self.daemon.stdout
         while b'"ready"' not in (line := self.daemon.stdout.readline()):
             assert line, "the daemon did not start"
-        self.url = "http://" + line.decode().split("http://")[1].split('"')[0]
+        self.url = "http://" + json.loads(line)["ready"]["http"]
 
     def close(self) -> None:
         if self.daemon:

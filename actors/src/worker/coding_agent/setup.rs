@@ -37,7 +37,8 @@ skills.bundled.enabled = false
 features = { shell_snapshot = false, plugins = false, apps = false, multi_agent = false, goals = false, unbounded_connection_retries = false }
 "#;
 
-/// The model that Codex is told it has. With newer ones it wraps its tools in a script, which only those models can write.
+/// The model that Codex is told it has if the task's is GPT-5 or later. With newer names it wraps its tools in a script, which
+/// would hide its calls' IDs.
 const CODEX_STAND_IN: &str = "gpt-5.5";
 
 pub(super) struct AgentSetup {
@@ -96,11 +97,17 @@ impl AgentSetup {
     }
 
     fn codex_settings(&self) -> String {
+        // With a name that it does not know, Codex offers only function tools, which every protocol has.
+        let is_recent_gpt = self
+            .model
+            .strip_prefix("gpt-")
+            .is_some_and(|rest| rest.starts_with(['5', '6', '7', '8', '9']));
+        let model = if is_recent_gpt { CODEX_STAND_IN } else { "anthill" };
         let provider = if self.has_own_login {
             String::new()
         } else {
             format!(
-                r#"model = "{CODEX_STAND_IN}"
+                r#"model = "{model}"
 model_provider = "anthill"
 [model_providers.anthill]
 name = "anthill"

@@ -233,6 +233,9 @@ impl AgentRun {
                 let ContentBlock::Text(content) = chunk.content else {
                     return None;
                 };
+                if std::mem::replace(&mut state.message_id, chunk.message_id) != state.message_id {
+                    state.message.clear();
+                }
                 state.message.push_str(&content.text);
                 // Otherwise the model call itself streams this text.
                 if self.setup.has_own_login {

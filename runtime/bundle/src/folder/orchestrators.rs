@@ -87,3 +87,6 @@ impl BundleReader<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -4,7 +4,7 @@ use anthill_contracts::ports::model::{RawRequest, StopReason};
 
 use super::{EventWriter, ModelOutput, ResponseAssembler, StreamStage};
 use crate::json::{Object, is_empty, object};
-use crate::namespaces;
+use crate::responses_tools;
 
 /// The fields that a response repeats from its request, with their defaults.
 const ECHOED_FIELDS: &str = r#"{"instructions":null,"previous_response_id":null,"tools":[],"tool_choice":"auto","truncation":"disabled",
@@ -68,10 +68,10 @@ pub(super) fn response(request: &RawRequest, output: &ModelOutput) -> Object {
         .chain(rejection)
         .collect();
     let text = (!parts.is_empty()).then(|| message(request, status, &parts));
-    let tools = Object::parse(&request.fields).list("tools");
+    let tools = responses_tools::declared(request);
     let calls = output.calls.iter().enumerate().map(|(index, call)| {
         let id = item_id(request, if call.is_custom { "ctc" } else { "fc" }, index);
-        namespaces::restore(call.to_responses(), &tools)
+        responses_tools::restore(call.to_responses(), &tools)
             .with("id", &id)
             .with("status", status)
     });

@@ -7,7 +7,7 @@ use super::{
     split_data_url,
 };
 use crate::json::{Object, ParseResult, object, parse_field, to_raw};
-use crate::namespaces;
+use crate::responses_tools;
 
 pub(super) fn read(prompt: &mut Prompt, body: &mut Object) -> ParseResult<()> {
     if let Some(text) = body
@@ -25,10 +25,24 @@ pub(super) fn read(prompt: &mut Prompt, body: &mut Object) -> ParseResult<()> {
             vec![PromptContent::Text(body.take_required("input")?)],
         );
     }
-    for item in body.take::<Vec<Object>>("input")?.unwrap_or_default() {
-        read_item(prompt, item)?;
+    let mut tools = responses_tools::flatten(body.take("tools")?.unwrap_or_default());
+    for mut item in body.take::<Vec<Object>>("input")?.unwrap_or_default() {
+        if !responses_tools::TOOL_ITEMS.contains(&item.text("type").as_str()) {
+            read_item(prompt, item)?;
+            continue;
+        }
+        let mut added = responses_tools::flatten(item.take("tools")?.unwrap_or_default());
+        if let Some(id) = item.take("call_id")? {
+            let names: Vec<String> = added.iter().map(|tool| tool.text("name")).collect();
+            let text = format!("Tools found: [{}]", names.join(", "));
+            prompt
+                .items
+                .push(PromptItem::Result(id, vec![PromptContent::Text(text)]));
+        }
+        added.retain(|tool| tools.iter().all(|known| known.text("name") != tool.text("name")));
+        tools.extend(added);
     }
-    for tool in namespaces::flatten(body.take("tools")?.unwrap_or_default()) {
+    for tool in tools {
         match tool.text("type").as_str() {
             "function" => prompt.add_tool(tool, "parameters", false)?,
             "custom" => prompt.add_tool(tool, "format", true)?,
@@ -65,9 +79,17 @@ fn read_item(prompt: &mut Prompt, mut item: Object) -> ParseResult<()> {
             let namespace: String = item.take("namespace")?.unwrap_or_default();
             prompt.items.push(PromptItem::Call(ToolUse {
                 id: item.take_required("call_id")?,
-                name: namespaces::qualified_name(&namespace, &item.take_required::<String>("name")?),
+                name: responses_tools::qualified_name(&namespace, &item.take_required::<String>("name")?),
                 arguments: item.take_required(if is_custom { "input" } else { "arguments" })?,
                 is_custom,
+            }));
+        }
+        "tool_search_call" if item.take::<String>("execution")?.as_deref() == Some("client") => {
+            prompt.items.push(PromptItem::Call(ToolUse {
+                id: item.take_required("call_id")?,
+                name: responses_tools::TOOL_SEARCH.to_owned(),
+                arguments: item.take_required::<Object>("arguments")?.to_string(),
+                is_custom: false,
             }));
         }
         "function_call_output" | "custom_tool_call_output" => {
