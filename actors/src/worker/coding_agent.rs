@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use agent_client_protocol_schema::{MessageId, SessionId};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::AgentFailure;
+use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::call::PolicyDecision;
 use anthill_contracts::job::coding_agent::{LOGIN_RULE, LOGIN_TOOL, login_variable};
@@ -24,8 +25,7 @@ use anthill_contracts::ports::tool::{EffectClass, ToolSpec};
 use anthill_contracts::ports::workspace::{ProgramSite, SITE_HOME};
 
 use self::connection::Connection;
-use self::conversation::Opening;
-use self::session::{History, SessionStore};
+use self::session::{History, RoundEvents, SessionStore};
 use self::setup::AgentSetup;
 use self::tool_calls::TrackedCall;
 use super::program::{environment_variables, program_failure};
@@ -96,6 +96,15 @@ struct RunState {
     has_error: bool,
     /// Whether this process has received a new model reply.
     has_progressed: bool,
+}
+
+/// The material for an agent's first prompt.
+struct Opening {
+    /// The whole task, for a new session.
+    assignment: String,
+    /// The reasons why the previous round's work was rejected.
+    rejected: Vec<Violation>,
+    events: RoundEvents,
 }
 
 /// The reason why an agent's process ends without an accepted result.

@@ -14,8 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 
-use super::conversation::Opening;
-use super::{AgentRun, Interruption};
+use super::{AgentRun, Interruption, Opening};
 use crate::inbox::RESTORE_REQUEST;
 
 /// The capacity of each queue. A sender waits while it is full.

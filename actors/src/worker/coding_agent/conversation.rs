@@ -14,8 +14,8 @@ use anthill_contracts::ports::tool::ToolOutput;
 use serde_json::{Map, Value, json};
 
 use super::mcp::{MCP_PATH, SERVER_NAME};
-use super::session::{Checkpoint, RoundEvents};
-use super::{AgentRun, Interruption};
+use super::session::Checkpoint;
+use super::{AgentRun, Interruption, Opening};
 use crate::inbox::{LOAD_SESSION, REPORTED_KEY, StepReport};
 use crate::prompts::describe_effects;
 use crate::worker::program::current_round;
@@ -25,15 +25,6 @@ const CONTINUE: &str = "Your session was paused and has been restored, with the 
 
 const START_OVER: &str = "An earlier session has worked on this task and was interrupted. Its changes to the files are \
     still there. Check what is done, and finish the rest.";
-
-/// The material for an agent's first prompt.
-pub(super) struct Opening {
-    /// The whole task, for a new session.
-    pub(super) assignment: String,
-    /// The reasons why the previous round's work was rejected.
-    pub(super) rejected: Vec<Violation>,
-    pub(super) events: RoundEvents,
-}
 
 fn rejection_prompt(violations: &[Violation]) -> String {
     let reasons: Vec<&str> = violations

@@ -216,7 +216,7 @@ fn malformed_run_and_check_entries_are_reported() {
         let file = role(keys);
         check("roles/one.md", &file, &format!("roles/one.md:4: {expected}"));
     };
-    let run = "`anthill.run`: expected `program: [NAME, ARGUMENT..]`, `worker: {}` or `native: NAME`";
+    let run = "`anthill.run`: expected `program: [NAME, ARGUMENT..]`, `agent: NAME`, `worker: {}` or `native: NAME`";
     for keys in [
         "{program: [sh], native: join}",
         "{native: join, seconds_max: 5}",

@@ -1,3 +1,5 @@
+//! Tests of the stored form of sessions.
+
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 

@@ -89,7 +89,7 @@ fn coding_assistant_tool_names_are_translated() {
         let text = format!("---\ntools: {tools}\n---\n");
         offered_in(("roles/one.agent.md", &text), "tools/lookup.toml").0
     };
-    assert_eq!(copilot("[search]"), "glob grep list_files search");
+    assert_eq!(copilot("[search]"), ALL_READING);
     assert_eq!(
         copilot("*"),
         "glob grep list_files lookup post_artifact read_file search"

@@ -1,3 +1,5 @@
+//! Tests of collections of agent files.
+
 use crate::folder::tests::known;
 use crate::folder::{Files, ParsedBundle, read};
 
