@@ -1,6 +1,7 @@
 """A replay restores what a tool has changed, or pauses."""
 
 import asyncio
+import concurrent.futures
 import dataclasses
 import json
 import operator
@@ -8,12 +9,13 @@ import time
 import uuid
 from typing import TYPE_CHECKING, Annotated
 
+import agents
 import pydantic_ai
 import pytest
-from example_agents import FRAMEWORKS, LangChain, PydanticAI
+from example_agents import FRAMEWORKS, LangChain, OpenAIAgents, PydanticAI
 from langchain.agents import AgentState
 from langchain.agents.middleware import TodoListMiddleware
-from langchain.tools import ToolRuntime
+from langchain.tools import ToolRuntime, tool
 from langchain_core.messages import AIMessage, ToolMessage
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.config import get_config, get_store
@@ -24,7 +26,10 @@ from langgraph.prebuilt import ToolNode
 from langgraph.store.base import BaseStore
 from langgraph.store.memory import InMemoryStore
 from langgraph.types import Command
-from mock_world import approve, until
+from mock_world import approve, in_doubt, until
+
+from anthill import JobError, NoEffect
+from anthill._frameworks import pydantic_ai as adapter
 
 if TYPE_CHECKING:
     from sqlite3 import Connection
@@ -125,14 +130,17 @@ class Files(AgentState):
     files: Annotated[list[str], operator.add]
 
 
-def test_a_tools_writes_to_a_channel_are_replayed(replayed, world):
+@pytest.mark.parametrize("end", ["returns", "raises", "unrecorded"])
+def test_a_tools_writes_to_a_channel_are_replayed(end, replayed, world):
     calls = []
 
-    def save() -> str:
+    def save():
         """Saves a file, as deepagents does."""
         calls.append(1)
         get_config()["configurable"]["__pregel_send"]([("files", ["report"])])
-        return "saved"
+        if end == "raises":
+            raise NoEffect("full")
+        return "saved" if end == "returns" else ToolMessage("saved", tool_call_id="c", artifact=object())
 
     async def handler(task):
         agent = task.wrap(LangChain.agent(world.url, [save], state_schema=Files))
@@ -309,3 +317,193 @@ def test_a_tool_changes_to_or_from_memory(effects, client, replay, world):
     world.script = lambda _: [[("add", {"count": 1})]]
     detail = pause_of(client, replay(handler))
     assert "recorded with the effect `memory`" in detail if effects[0] == "memory" else cart == [1, 1]
+
+
+def test_a_list_is_restored_as_a_run_context(replayed, world):
+    def note(ctx: pydantic_ai.RunContext[list]) -> str:
+        ctx.deps.append("late")
+        return "noted"
+
+    async def handler(task):
+        await task.wrap(PydanticAI.agent(world.url, [note])).run("order", deps=(deps := []))
+        return deps
+
+    world.script = lambda _: [[("note", {})]]
+    assert replayed(handler) == ["late"]
+
+
+def charging(name, world, charge, *, takes_context=True):
+    """Returns a function of a task and a context. It runs an agent whose tool passes its own context to `charge`."""
+
+    def plain() -> str:
+        """Charges."""
+        return charge(None)
+
+    def in_pydantic_ai(ctx: pydantic_ai.RunContext) -> str:
+        return charge(ctx.deps)
+
+    def in_openai_agents(ctx: agents.RunContextWrapper) -> str:
+        return charge(ctx.context)
+
+    def in_langchain(runtime: ToolRuntime) -> str:
+        """Charges."""
+        return charge(runtime.context)
+
+    tools = {"pydantic-ai": in_pydantic_ai, "openai-agents": in_openai_agents}
+    function = tools.get(name, in_langchain) if takes_context else plain
+    function.__name__ = "charge"
+    agent = FRAMEWORKS.get(name, LangChain).agent(world.url, [function])
+    world.script = lambda _: [[("charge", {})]]
+
+    async def call(task, context):
+        durable, state = task.wrap(agent), {"messages": [("user", "order")]}
+        if name == "pydantic-ai":
+            await durable.run("order", deps=context)
+        elif name == "openai-agents":
+            await agents.Runner.run(durable, "order", context=context)
+        elif name == "langchain":
+            await durable.ainvoke(state, context=context)
+        else:
+            await asyncio.to_thread(durable.invoke, state, context=context)
+        return context
+
+    return call
+
+
+def time_out(_):
+    raise TimeoutError
+
+
+def resolve(client, finding="done", **fields):
+    [call] = until(lambda: in_doubt(client))
+    client._change(f"/effects/{call['call_id']}/resolve", {"finding": finding, **fields})
+
+
+def question_of(client, job):
+    until(lambda: client.approvals(job_id=job) or client.show(job)["status"] in ("succeeded", "failed"))
+    [call] = client.approvals(job_id=job)
+    assert (call["tool"], call["arguments"]) == ("continue_without_changes", {"tool": "charge"})
+    return call["approval"]["approval_id"]
+
+
+@pytest.mark.parametrize(("finding", "waits"), [("done", False), ("done", True), ("failed", False)])
+@pytest.mark.parametrize("name", [*FRAMEWORKS, "langchain-sync"])
+def test_a_job_needs_approval_to_lack_the_changes_of_a_resolved_write(name, finding, waits, client, run, world):
+    charges = []
+
+    def charge(context):
+        charges.append(1)
+        context["receipt"] = time_out(context)
+
+    async def handler(task):
+        context = await charging(name, world, charge)(task, {})
+        return await task.step("ship", lambda: context, effect="ask")
+
+    job = run(handler, waits=waits)
+    resolve(client, finding, **({"result": '"paid"'} if finding == "done" else {}))
+    client.approve(question_of(client, job))
+    assert approve(client, job)["tool"] == "ship"
+    assert (json.loads(client.result(job, through_pauses=True)), charges) == ({}, [1])
+
+
+def test_a_denial_fails_a_task_that_lacks_changes(client, run, world):
+    async def handler(task):
+        return await charging("openai-agents", world, time_out)(task, {})
+
+    job = run(handler)
+    resolve(client)
+    client.deny(question_of(client, job), "it needs the receipt")
+    with pytest.raises(JobError, match=r"without the changes of `charge`.*it needs the receipt"):
+        client.result(job, through_pauses=True)
+
+
+def with_runtime(runtime: ToolRuntime):
+    return time_out(runtime.state)
+
+
+def with_command():
+    return Command(update=time_out(None))
+
+
+def with_config():
+    return time_out(get_config())
+
+
+@pytest.mark.parametrize("function", [with_runtime, with_command, with_config])
+def test_a_resolved_write_may_have_changed_the_state_of_its_graph(function, client, run, world):
+    agent = LangChain.agent(world.url, [tool("charge", description="Charges.")(function)])
+
+    def handler(task):
+        return [LangChain.run_sync(task.wrap(agent), "order")]
+
+    world.script = lambda _: [[("charge", {})]]
+    job = run(handler)
+    resolve(client)
+    question_of(client, job)
+
+
+@pytest.mark.parametrize(
+    ("name", "context"), [*((name, {}) for name in FRAMEWORKS), ("pydantic-ai", None), ("openai-agents", "ann")]
+)
+def test_a_resolved_write_without_a_context_needs_no_approval(name, context, client, run, world):
+    async def handler(task):
+        return [await charging(name, world, time_out, takes_context=context != {})(task, context)]
+
+    job = run(handler, waits=False)
+    resolve(client)
+    until(lambda: client.approvals(job_id=job) or client.show(job)["status"] == "succeeded")
+    assert client.show(job)["status"] == "succeeded"
+
+
+def test_only_the_resolved_call_of_a_tool_needs_approval(client, run, world):
+    outcomes = [lambda _: "paid", time_out]
+
+    async def handler(task):
+        call = charging("pydantic-ai", world, lambda context: outcomes.pop(0)(context))
+        return [await call(task, {}), await call(task, {})]
+
+    job = run(handler, waits=False)
+    resolve(client, result='"paid"')
+    client.approve(question_of(client, job))
+    assert json.loads(client.result(job, through_pauses=True)) == [{}, {}]
+
+
+def test_a_write_that_was_recorded_without_changes_needs_no_approval(replayed, world, monkeypatch):
+    async def handler(task):
+        context = await charging("pydantic-ai", world, lambda _: "paid")(task, {})
+        monkeypatch.undo()
+        return context
+
+    monkeypatch.setattr(adapter, "is_changeable", lambda _: False)
+    assert replayed(handler) == {}
+
+
+@pytest.mark.parametrize("effect", ["read", "write"])
+def test_the_changes_of_a_cancelled_tool_are_not_lost_silently(effect, client, run, world):
+    async def handler(task):
+        started = asyncio.Event()
+
+        async def charge(ctx: agents.RunContextWrapper) -> str:
+            ctx.context["tries"] = 1
+            started.set()
+            await asyncio.Event().wait()
+
+        agent = task.wrap(OpenAIAgents.agent(world.url, [charge]), effects={"charge": effect})
+        running = asyncio.ensure_future(agents.Runner.run(agent, "order", context=(context := {})))
+        running.add_done_callback(lambda _: started.set())
+        await started.wait()
+        running.cancel()
+        await asyncio.wait([running])
+        # The cancellation is reported in the background, and a failure at the end of a record is not replayed.
+        await asyncio.to_thread(concurrent.futures.wait, task._run._latest._reports)
+        await task.now()
+        return await task.step("ship", lambda: context, effect="ask")
+
+    world.script = lambda _: [[("charge", {})]]
+    job = run(handler, waits=False)
+    if effect == "write":
+        resolve(client)
+        question_of(client, job)
+    else:
+        approve(client, job)
+        assert json.loads(client.result(job, through_pauses=True)) == {"tries": 1}

@@ -9,6 +9,13 @@ export interface ModelCall {
   headers: Record<string, string>;
 }
 
+interface LedgerRow {
+  tool: string;
+  state: string;
+  settled_by: string | null;
+  replays: string | null;
+}
+
 /** The numbered messages of one task, until its lease ends. */
 export class Lease {
   readonly #connection: Connection;
@@ -20,7 +27,7 @@ export class Lease {
   isSuspended = false;
   #next = 1;
 
-  constructor(connection: Connection, token: string) {
+  constructor(connection: Connection, token: string, readonly jobId: string) {
     this.#connection = connection;
     this.#token = token;
     setMaxListeners(0, this.signal);
@@ -30,6 +37,12 @@ export class Lease {
     if (this.signal.aborted) return;
     this.isSuspended = isSuspended;
     this.#lost.abort(new LeaseLostError("the task's lease has ended"));
+  }
+
+  /** Returns the job's effect ledger, or nothing if one request cannot read all of it. */
+  async ledger(): Promise<LedgerRow[]> {
+    const page = await this.#connection.json<{ rows: LedgerRow[]; next?: unknown }>(`/effects?job_id=${this.jobId}&limit=1000`).catch(() => undefined);
+    return page && !page.next ? page.rows : [];
   }
 
   /** Sends a message until it is handled, and returns its answer. Without a message, it returns the task's first line. */

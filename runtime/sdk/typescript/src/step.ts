@@ -5,6 +5,8 @@ import { scope, type OpenStep, type Run } from "./run.js";
 
 /** Starts the text that is recorded in place of a write's value that is too large or not JSON. */
 export const UNRECORDED = "The call succeeded, but anthill could not record its result: ";
+/** Starts the text of such a read's failure. */
+export const UNRECORDED_READ = "the step's result could not be recorded: ";
 /** The daemon keeps 16,000 characters of a failed write, which must include the start of its record. */
 const FAILURE_LENGTH_MAX = 15_000;
 
@@ -15,7 +17,7 @@ export async function runStep<A>(run: Run, step: object, fn: (args: A, id: strin
   const isRead = intent.step.effect === "read";
   // A write that has returned is done, even if its value is lost.
   const unrecorded = (hasReturned: boolean, why: string): Result =>
-    hasReturned && !isRead ? { ok: true, text: JSON.stringify(UNRECORDED + why) } : { ok: false, unknown: true, text: `the step's result could not be recorded: ${why}` };
+    hasReturned && !isRead ? { ok: true, text: JSON.stringify(UNRECORDED + why) } : { ok: false, unknown: true, text: UNRECORDED_READ + why };
   let thrown: unknown;
   let answer = await announce();
   while (answer.run) {

@@ -217,7 +217,7 @@ export class Worker {
         if (isFirst && !isRehearsed) this.#log(`connected to ${this.#connection.server} for the roles ${roles.join(", ")}${version ? `, version ${version}` : ""}`);
         for (const task of tasks) {
           const { token } = task;
-          const lease = new Lease(this.#connection, token);
+          const lease = new Lease(this.#connection, token, task.job_id);
           leases.set(token, lease);
           heartbeat.postMessage([token, true]);
           void this.#serve(lease, task, () => isDraining).then(() => {

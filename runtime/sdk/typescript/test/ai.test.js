@@ -360,6 +360,66 @@ describe(`wrap with AI SDK ${major}`, { concurrency: 4 }, () => {
     assert.deepEqual(seen, Array(2).fill([major < 7 ? "no order" : "RangeError: no order", [1]]));
   });
 
+  /** Starts a job whose tool `charge` times out in its last turn, and resolves that write. Each wait restarts the handler, unless it `waits`. */
+  async function resolved(t, role, { finding = "done", waits = false, turns = 1, hasContext = true, writer, executeOf = (charge) => (_, options) => charge(options) }) {
+    let charges = 0;
+    const tools = { charge: toolOf(executeOf(() => (++charges < turns ? "paid" : Promise.reject(new Error("timed out"))))) };
+    world.mock.turns.set(role, turns);
+    await world.serve(t, role, async (task, prompt) => {
+      const contexts = hasContext && { experimental_context: {}, toolsContext: { charge: {} } };
+      await generateText({ ...wrap(task, { ...settingsFor(world.mock.url), tools, ...contexts }, { writer }), prompt });
+      return task.step("ship", () => String(charges), { effect: "ask" });
+    }, waits ? {} : { waitingMax: 0 });
+    const job = await world.submit(role);
+    const [{ call_id }] = await until(async () => (await world.inDoubt(job)).length > 0 && world.inDoubt(job));
+    await world.api(`/effects/${call_id}/resolve`, finding === "done" ? { finding, result: '"paid"' } : { finding });
+    return job;
+  }
+
+  const lacking = { done: {}, failed: { finding: "failed" }, waiting: { waits: true }, second: { turns: 2 }, rest: { executeOf: (charge) => (...args) => charge(args) } };
+  lacking.writer = { hasContext: false, writer: { write() {}, merge() {} } };
+  for (const [name, options] of Object.entries(lacking)) {
+    it(`needs approval to lack the changes of a resolved write: ${name}`, async (t) => {
+      const job = await resolved(t, `lacks-${name}`, options);
+      for (const tool of ["continue_without_changes", "ship"]) {
+        assert.equal((await world.approval(job)).tool, tool);
+        await world.approve(job);
+      }
+      assert.equal(Number(await world.result(job)), options.turns ?? 1);
+    });
+  }
+
+  it("fails a task that may not lack them", async (t) => {
+    const job = await resolved(t, "lacks-denied", {});
+    await world.approver.approvals.deny((await world.approval(job)).approval.approval_id, "it needs the receipt");
+    await assert.rejects(world.result(job), /without the changes of `charge`.*it needs the receipt/);
+  });
+
+  for (const [name, options] of Object.entries({ run: { hasContext: false }, tool: { executeOf: (charge) => ({ order }) => charge(...[order]) } })) {
+    it(`needs no approval after a resolved write without a context: ${name}`, async (t) => {
+      assert.equal((await world.approval(await resolved(t, `without-${name}`, options))).tool, "ship");
+    });
+  }
+
+  it("needs no approval for a write that was recorded without changes", async (t) => {
+    const executes = [() => "paid", (_, options) => options];
+    const [job, seen] = await twice(t, "unmarked", async (task, prompt) => {
+      const settings = { ...settingsFor(world.mock.url), tools: { charge: toolOf(executes.shift()) }, experimental_context: {}, toolsContext: { charge: {} } };
+      return (await generateText({ ...wrap(task, settings), prompt })).text;
+    });
+    await resultOf(job, "unmarked");
+    assert.deepEqual(seen, ["paid", "paid"]);
+  });
+
+  it("pauses without the changes of a read whose value was not recorded", async (t) => {
+    const [job] = await twice(t, "unrecorded-read", (task, prompt) => {
+      const context = {};
+      const tools = { find: toolOf((_, options) => ((options.experimental_context ?? options.context).id = 7n)) };
+      return generateText({ ...wrap(task, { ...settingsFor(world.mock.url), tools, experimental_context: context, toolsContext: { find: context } }, { effects: { find: "read" } }), prompt });
+    });
+    assert.match(await pauseOf(job), /the changes that `find` has made/);
+  });
+
   for (const method of ["write", "merge"]) {
     it(`repeats what a tool has written to a UI stream, and pauses if it cannot: ${method}`, async (t) => {
       let runs = 0;

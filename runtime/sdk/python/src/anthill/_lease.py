@@ -61,6 +61,14 @@ class Lease:
         """Asks for the task's description."""
         return self._deliver(self._envelope + b"0}", None)
 
+    def ledger(self) -> list[Message]:
+        """Returns the job's effect ledger, or nothing if one request cannot read all of it."""
+        path = f"/effects?job_id={self.job_id}&limit=1000"
+        with contextlib.suppress(AnthillError), self.transport.open("GET", path, None, {}, 60) as response:
+            if not (page := decode(response.read())).get("next"):
+                return list(page["rows"])
+        return []
+
     def send(self, message: Message, room: Room = None) -> Any:
         """Sends a message and returns its answer."""
         if self._reports and ("finish" in message or "fail" in message):

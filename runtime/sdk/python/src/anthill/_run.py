@@ -9,6 +9,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NoReturn
 
+from . import _exceptions
 from ._errors import AnthillError, LeaseLost, PermanentError
 from ._lease import Lease, Message, Room
 from ._threads import in_thread
@@ -224,10 +225,12 @@ class Run:
 
     def cancel(self, step: OpenStep) -> None:
         """Reports in the background that a step was cancelled while it ran."""
-        self._forget(step, decode(step.intent))
+        self._forget(step, intent := decode(step.intent))
         if not (lease := self._lease):
             return self.end()
-        done = {"id": step.id, "ok": False, "unknown": True, "text": "the step was cancelled"}
+        # A write's text is never replayed: a person or a repeat supplies its outcome.
+        record = _exceptions.record(None, step.changes) if intent["step"]["effect"] == "read" else ""
+        done = {"id": step.id, "ok": False, "unknown": True, "text": "the step was cancelled" + record}
         lease.report(lambda: lease.send({"done": done}))
 
     def call_model(self, route: str, body: bytes, headers: Mapping[str, str]) -> Generator[bytes, None, None]:

@@ -2,11 +2,11 @@
 
 import { isDeepStrictEqual } from "node:util";
 import { asSchema, type Tool, type ToolSet } from "ai";
-import { NoEffectError, PauseError, PermanentError } from "../errors.js";
+import { messageOf, NoEffectError, PauseError, PermanentError, StepError } from "../errors.js";
 import { changesBefore } from "../exceptions.js";
 import type { ToolEffect } from "../protocol.js";
 import { scope, type OpenStep, type Run } from "../run.js";
-import { UNRECORDED } from "../step.js";
+import { UNRECORDED, UNRECORDED_READ } from "../step.js";
 import { Task } from "../task.js";
 import { restore, watch, type Changes } from "./context.js";
 
@@ -29,6 +29,9 @@ const MEMBERS = ["execute", "needsApproval", "toModelOutput"] as const;
 
 /** A tool's value with its changes. */
 type Envelope = { [CONTEXT]: Changes; at: number; parts?: unknown[]; value?: unknown };
+
+/** One call of a tool. `hasAccess` is whether it can change its context or write to the UI stream. */
+type Call = { name: string; key: string; context: unknown; hasAccess: boolean; isWrite: boolean };
 
 /** The options of `execute` in AI SDK 6 and 7. */
 interface CallOptions {
@@ -224,10 +227,12 @@ export class Tools {
         const asks = isListed || (typeof needsApproval === "function" ? await needsApproval(input, options as never) : needsApproval);
         notes.delete(key);
         const step = { key, args: argsOf(input), effect: asks ? "ask" : effect, onNote: (note: string) => notes.set(key, note) } as const;
-        const take: Take = (fn) => this.task.take(name.replace(/[^\w-]/g, "_").slice(0, 64), fn, step, execute!);
+        const take: Take = (fn) => this.task.take(stepNameOf(name), fn, step, execute!);
         const run: Invoke = (args) => invoke(input, args, options);
         const context = options.experimental_context ?? options.context;
-        return this.run.abortable(options.abortSignal, effect === "memory" ? this.#inMemory(step.args, take, run) : this.#step(name, context, take, run));
+        const hasAccess = Boolean(this.#writer) || (Object(context) === context && takesOptions(execute!));
+        const call = { name, key, context, hasAccess, isWrite: step.effect !== "read" };
+        return this.run.abortable(options.abortSignal, effect === "memory" ? this.#inMemory(step.args, take, run) : this.run.track(this.#step(call, take, run)));
       }),
       toModelOutput: async (call) => {
         const note = notes.get(call.toolCallId);
@@ -257,7 +262,10 @@ export class Tools {
   }
 
   /** Runs a tool's step, and records what it changes in its context and writes to the UI stream, also if it throws. */
-  async #step(name: string, context: unknown, take: Take, invoke: Invoke): Promise<unknown> {
+  async #step(call: Call, take: Take, invoke: Invoke): Promise<unknown> {
+    const { name, context } = call;
+    // An empty record tells a write's own outcome from one that a person has supplied.
+    const isMarked = call.hasAccess && call.isWrite;
     let hasRun = false;
     const outcome = await take(async (args) => {
       hasRun = true;
@@ -266,19 +274,35 @@ export class Tools {
       const value = await invoke(args).finally(() => {
         const changes = changesSince();
         this.#time = Math.max(this.#time + 1, 1000 * Date.now());
-        if (Object.keys(changes).length > 0 || parts.length > 0) step.changes = { [CONTEXT]: changes, at: this.#time, parts };
+        if (isMarked || Object.keys(changes).length > 0 || parts.length > 0) step.changes = { [CONTEXT]: changes, at: this.#time, parts };
       });
       return step.changes || isEnvelope(value) ? { [CONTEXT]: {}, at: this.#time, ...step.changes, value } : value;
-    }).catch((error) => {
+    }).catch(async (error) => {
       const changes = changesBefore.get(error);
+      const text = error instanceof StepError ? error.message : "";
       if (isEnvelope(changes)) this.#apply(name, context, changes, hasRun);
+      else if (isMarked && text.startsWith("the call had no effect")) await this.#confirmLoss(call);
+      else if (!hasRun && call.hasAccess && text.startsWith(UNRECORDED_READ)) this.run.unrestored.push(`the changes that \`${name}\` has made`);
       throw error;
     });
-    if (!hasRun && (context || this.#writer) && typeof outcome === "string" && outcome.startsWith(UNRECORDED)) this.run.unrestored.push(`the changes that \`${name}\` has made`);
+    const isUnrecorded = typeof outcome === "string" && outcome.startsWith(UNRECORDED);
+    if (!hasRun && (context || this.#writer) && isUnrecorded) this.run.unrestored.push(`the changes that \`${name}\` has made`);
     if (!hasRun && Object.hasOwn(Object(outcome), ADMITTED)) throw (this.run.closed ??= new PauseError(`\`${name}\` was recorded with the effect \`memory\`; restore that and resume the job`));
+    if (isMarked && !isEnvelope(outcome) && !isUnrecorded) await this.#confirmLoss(call);
     if (!isEnvelope(outcome)) return outcome;
     this.#apply(name, context, outcome, hasRun);
     return outcome.value ?? null;
+  }
+
+  /** Waits for the approval to continue without a write's changes, if a person may have resolved it. A draft or an older record lacks them too. */
+  async #confirmLoss({ name, key }: Call): Promise<void> {
+    const tool = stepNameOf(name);
+    const calls = (await this.run.latest.ledger()).filter((row) => row.tool === tool && row.state !== "denied");
+    if (calls.length > 0 && !calls.some((row) => row.settled_by || row.replays || row.state === "in_doubt")) return;
+    const reason = `A person has resolved \`${tool}\`, so any changes that it makes to its context or UI stream are lost. Approve to continue without them, or deny to fail the task. Neither repeats the write.`;
+    await this.task.step("continue_without_changes", () => null, { effect: "ask", args: { tool }, key, reason }).catch((error) => {
+      throw error instanceof StepError ? this.reject(`the task cannot continue without the changes of \`${tool}\` to its context: ${messageOf(error)}`) : error;
+    });
   }
 
   /** Repeats a tool's recorded changes, unless it has just made them. */
@@ -301,6 +325,15 @@ export class Tools {
 /** Some providers use one ID for several calls. */
 export function identityOf(name: string, toolCallId: string, input: unknown): string {
   return JSON.stringify([name, toolCallId, input]);
+}
+
+function stepNameOf(toolName: string): string {
+  return toolName.replace(/[^\w-]/g, "_").slice(0, 64);
+}
+
+/** Whether `execute` may have a second parameter. `length` omits a rest parameter and one with a default. */
+function takesOptions(execute: { length: number }): boolean {
+  return execute.length > 1 || /\.\.\.|=/.test(String(execute).split(/=>|\)\s*\{/)[0]!);
 }
 
 /** A step's arguments are an object, but a tool's input may also be a text or a list. */

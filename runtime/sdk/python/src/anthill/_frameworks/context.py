@@ -10,8 +10,12 @@ from typing import Any, get_type_hints
 _FIELD_BYTES_MAX = 64 * 1024
 
 
+def is_changeable(context: object) -> bool:
+    return not isinstance(context, str | bytes | int | float | None)
+
+
 class ContextChanges:
-    """The changes of one call to the public fields of an object, or to the entries of a dictionary."""
+    """The changes of one call to the public fields of an object, to the entries of a dictionary, or to a list."""
 
     def __init__(self, context: object) -> None:
         self.context = context
@@ -71,6 +75,8 @@ class ContextChanges:
         context = self.context
         if isinstance(context, Mapping):
             return {name: value for name, value in context.items() if isinstance(name, str)}
+        if isinstance(context, list | set):
+            return {"items": context}
         names = [*getattr(context, "__dict__", ()), *getattr(context, "__slots__", ())]
         return {name: getattr(context, name) for name in names if not name.startswith("_") and hasattr(context, name)}
 

@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import contextlib
+import inspect
 import json
 import traceback
 from collections.abc import AsyncIterator, Iterator, Mapping
@@ -14,7 +15,8 @@ from typing import Any
 from langchain_core.messages import BaseMessage, ToolMessage
 from langchain_core.runnables import ensure_config
 from langchain_core.tools import BaseTool, ToolException
-from langgraph._internal._constants import CONFIG_KEY_SEND
+from langchain_core.tools.base import _get_runnable_config_param, _is_injected_arg_type, get_all_basemodel_annotations
+from langgraph._internal._constants import CONFIG_KEY_RUNTIME, CONFIG_KEY_SEND
 from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.errors import GraphInterrupt
 from langgraph.prebuilt import ToolNode
@@ -24,7 +26,9 @@ from langgraph.types import interrupt
 from pydantic_core import to_jsonable_python
 
 from .._errors import NoEffect
+from .._run import open_steps
 from .._steps import Args, Outcome
+from .context import is_changeable
 from .hooks import hook
 from .tools import TOOL_CLASSES, Tools, for_model
 
@@ -47,6 +51,17 @@ def _changes_only_its_graph(tool: BaseTool) -> bool:
     return module.startswith(("langchain.agents.middleware.todo", "langgraph_swarm.", "langgraph_supervisor."))
 
 
+def _reaches_graph(tool: BaseTool, config: Any) -> bool:
+    """Whether a tool can change the state or the context of the graph that runs it."""
+    function = inspect.unwrap(getattr(tool, "func", None) or getattr(tool, "coroutine", None) or tool._run)
+    names = set(getattr(getattr(function, "__code__", None), "co_names", ()))
+    annotations = get_all_basemodel_annotations(tool.get_input_schema()).values()
+    if tool._injected_args_keys or any(map(_is_injected_arg_type, annotations)) or names & {"Command", "get_config"}:
+        return True
+    context = getattr(config["configurable"].get(CONFIG_KEY_RUNTIME), "context", None)
+    return is_changeable(context) and bool("get_runtime" in names or _get_runnable_config_param(function))
+
+
 class _Call:
     """One call of a tool: its step, and what it does to the graph besides returning a value."""
 
@@ -60,8 +75,10 @@ class _Call:
         #: The configuration to run the tool with. It notes the tool's writes to the graph's channels.
         self.config = config
         self._send = ensure_config(config).get("configurable", {}).get(CONFIG_KEY_SEND)
+        self.has_access = False
         if self._send and not self.is_in_memory:
             config = ensure_config(config)
+            self.has_access = self.step.effect != "read" and _reaches_graph(tool, config)
             self.config = {**config, "configurable": {**config["configurable"], CONFIG_KEY_SEND: self._note_writes}}
         self._state = state
         self._writes: list[Any] = []
@@ -82,6 +99,9 @@ class _Call:
                 yield
         finally:
             _current.reset(token)
+            if self._writes:
+                # They count even if the call has no value to record them with.
+                open_steps()[-1].changes = {_WRITES: pack(self._writes)}
 
     @contextlib.contextmanager
     def noting_error(self) -> Iterator[None]:
@@ -112,15 +132,18 @@ class _Call:
                 return result
             ids = {str(place): each for place, each in enumerate(self._message_ids()) if each and each.encode() in data}
             result = {PACKED: packed, **({"ids": ids} if ids else {})}
-        return {_WRITES: pack(self._writes), "value": result} if self._writes else result
+        opened = open_steps()[-1]
+        writes, opened.changes = opened.changes, None
+        return {**writes, "value": result} if writes else result
 
     def result(self, outcome: Outcome) -> Any:
         """Returns a message for the model if the call has an ID. Otherwise it returns the value, or raises."""
         raise_interrupt(outcome)
+        writes = outcome.record.get("changes", {}).get(_WRITES)
         if outcome.ok and isinstance(record := outcome.value(), dict) and _WRITES in record:
-            if not self._has_run and self._send:
-                self._send([tuple(write) for write in unpack(record[_WRITES])])
-            outcome = replace(outcome, text=json.dumps(record["value"]))
+            writes, outcome = record[_WRITES], replace(outcome, text=json.dumps(record["value"]))
+        if writes and not self._has_run and self._send:
+            self._send([tuple(write) for write in unpack(writes)])
         if outcome.ok and isinstance(record := outcome.value(), dict) and PACKED in record:
             # The messages of this run's state have other random IDs, by which a graph tells new ones from known ones.
             ids = dict(enumerate(self._message_ids()))
@@ -161,7 +184,9 @@ def _execute(tools: Tools, original: Any, node: ToolNode, request: Any, input_ty
     if call.is_in_memory:
         # A subagent then makes its own steps, and is replayed like any agent.
         return run(outcome.value()) if (outcome := tools.admit(call.step)).ok else call.result(outcome)
-    return call.result(tools.call(call.step, request.runtime.context, lambda args: call.stored(run(args))))
+    return call.result(
+        tools.call(call.step, request.runtime.context, lambda args: call.stored(run(args)), call.has_access)
+    )
 
 
 @hook(ToolNode, "_execute_tool_async")
@@ -179,7 +204,7 @@ async def _aexecute(tools: Tools, original: Any, node: ToolNode, request: Any, i
 
     if call.is_in_memory:
         return await run(outcome.value()) if (outcome := await tools.aadmit(call.step)).ok else call.result(outcome)
-    return call.result(await tools.acall(call.step, request.runtime.context, record))
+    return call.result(await tools.acall(call.step, request.runtime.context, record, call.has_access))
 
 
 def _has_memory_call(tools: Tools, calls: Any) -> bool:
@@ -278,7 +303,7 @@ def _run_tool(tools: Tools, original: Any, tool: BaseTool, tool_input: Any, *arg
 
     if call.is_in_memory:
         return run(outcome.value()) if (outcome := tools.admit(call.step)).ok else call.result(outcome)
-    return call.result(tools.call(call.step, None, lambda approved: call.stored(run(approved))))
+    return call.result(tools.call(call.step, None, lambda approved: call.stored(run(approved)), call.has_access))
 
 
 @hook(BaseTool, "arun")
@@ -298,7 +323,7 @@ async def _arun_tool(tools: Tools, original: Any, tool: BaseTool, tool_input: An
 
     if call.is_in_memory:
         return await run(outcome.value()) if (outcome := await tools.aadmit(call.step)).ok else call.result(outcome)
-    return call.result(await tools.acall(call.step, None, record))
+    return call.result(await tools.acall(call.step, None, record, call.has_access))
 
 
 @contextlib.contextmanager

@@ -25,6 +25,7 @@ from .._errors import NoEffect, PermanentError, StepFailed
 from .._run import Run
 from .._steps import Args, Step, present
 from . import sessions
+from .context import is_changeable
 from .hooks import entry, hook, own, owner_of
 from .tools import TOOL_CLASSES, Tools, for_model
 from .transport import NO_KEY, is_test_model, note_replaced, url_for
@@ -163,7 +164,7 @@ class _Host:
             value = function(args)
             return to_jsonable_python(await value if inspect.isawaitable(value) else value, fallback=str)
 
-        outcome = await self._tools.acall(step, wrapper.context, call)
+        outcome = await self._tools.acall(step, wrapper.context, call, is_changeable(wrapper.context))
         # The framework reports an exception to the model as a failed call, and any text as a success.
         outcome.checked_text()
         return for_model(outcome)
@@ -231,8 +232,16 @@ class _Invoker:
             return live[0][0]
 
         step = self._tools.step(self._tool.name, context.tool_call_id, requested)
-        recorded = for_model(await self._tools.acall(step, context.context, call))
+        has_access = is_changeable(context.context) and self._takes_context()
+        recorded = for_model(await self._tools.acall(step, context.context, call, has_access))
         return live[0][1] if live and live[0][0] == recorded else recorded
+
+    def _takes_context(self) -> bool:
+        if function := getattr(self._tool, "__wrapped__", None):
+            # The context is the only parameter that the model does not see.
+            visible = self._tool.params_json_schema.get("properties", ())
+            return len(inspect.signature(function).parameters) > len(visible)
+        return getattr(self._tool._tool_origin, "type", None) != "mcp"
 
     def _record(self, value: Any) -> Any:
         """Returns JSON that the model reads as it would read the value itself."""

@@ -39,6 +39,7 @@ from pydantic_core import to_jsonable_python
 from .._errors import NoEffect, PermanentError
 from .._run import Run
 from .._steps import Args, Outcome, Step
+from .context import is_changeable
 from .hooks import entering, hook, note_outside, own, owner_of
 from .tools import TOOL_CLASSES, Tools, for_model
 from .transport import NO_KEY, having_fallback, is_test_model, note_replaced, url_for
@@ -323,7 +324,8 @@ class _Toolset(WrapperToolset[Any]):
             return {"value": value, _EFFECTS: _SIDE_EFFECTS.dump_python(effects, mode="json")} if effects else value
 
         with unit_bodies_run_here() as run_here:
-            outcome, effects = _split(await tools.acall(step, ctx.deps, call))
+            has_access = is_changeable(ctx.deps) and _takes_context(tool)
+            outcome, effects = _split(await tools.acall(step, ctx.deps, call, has_access))
         if effects:
             await apply_unit_side_effects(ctx, effects, run_here=run_here)
         if not outcome.ok and _RETRY in outcome.text:
@@ -356,6 +358,15 @@ class _Toolset(WrapperToolset[Any]):
         except (TypeError, ValueError):
             # The function has returned, so this must not look like its failure. The step reports the value.
             return value
+
+
+def _takes_context(tool: Any) -> bool:
+    while hasattr(tool, "source_tool"):
+        tool = tool.source_tool
+    if schema := getattr(getattr(tool, "call_func", None), "__self__", None):
+        return getattr(schema, "takes_ctx", True)
+    # An MCP toolset passes the context only to this hook. Any other toolset has it.
+    return bool(getattr(tool.toolset, "process_tool_call", True))
 
 
 def _split(outcome: Outcome) -> tuple[Outcome, UnitSideEffects | None]:

@@ -1,5 +1,6 @@
 """A framework's tool calls as steps."""
 
+import asyncio
 import contextlib
 import functools
 import gc
@@ -10,7 +11,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any, NoReturn, get_args
 
-from .._errors import NoEffect, PermanentError
+from .._errors import LeaseLost, NoEffect, PermanentError
 from .._options import Effect, ToolEffect
 from .._run import Run, open_steps, scope
 from .._steps import Args, Outcome, Step
@@ -23,6 +24,7 @@ wrapped: set[Run] = set()
 
 _CONTEXT = "anthill/context"
 _ADMITTED = "anthill/admitted"
+_NO_EFFECT = "the call had no effect"
 _LOST_REMEDY = (
     "if that tool changes nothing else, declare it as `memory` and resume the job; "
     "otherwise keep JSON values or annotated fields there"
@@ -86,33 +88,44 @@ class Tools:
         effect = self._effects.get(name, default)
         return Step(self.run, step_name, args, "read" if effect == "memory" else effect, call_id)
 
-    def call(self, step: Step, context: object, function: Callable[[Args], Any]) -> Outcome:
-        """Runs a tool's step, and records what it changes in the run context."""
+    def call(self, step: Step, context: object, function: Callable[[Args], Any], has_access: bool = False) -> Outcome:
+        """Runs a tool's step, and records what it changes in the run context.
+
+        `has_access` is whether the tool gets a run context or a graph's state that it can change.
+        """
         changes = ContextChanges(context)
 
         def run(args: Args) -> Any:
-            with self._watching(step, changes):
+            with self._watching(step, changes, has_access):
                 value = function(args)
             return _with_changes(value)
 
-        return self._restored(step, changes, step.run(run))
+        outcome = step.run(run)
+        if has_access and _lacks_changes(step, outcome) and self._is_resolved(step):
+            self._check_confirmed(step, _confirmation(step).run(lambda _: None))
+        return self._restored(step, changes, outcome)
 
-    async def acall(self, step: Step, context: object, function: Callable[[Args], Awaitable[Any]]) -> Outcome:
+    async def acall(
+        self, step: Step, context: object, function: Callable[[Args], Awaitable[Any]], has_access: bool
+    ) -> Outcome:
         changes = ContextChanges(context)
 
         async def run(args: Args) -> Any:
-            with self._watching(step, changes):
+            with self._watching(step, changes, has_access):
                 value = await function(args)
             return _with_changes(value)
 
-        return self._restored(step, changes, await step.arun(run))
+        outcome = await step.arun(run)
+        if has_access and _lacks_changes(step, outcome) and await self.run.in_thread(lambda: self._is_resolved(step)):
+            self._check_confirmed(step, await _confirmation(step).arun(lambda _: asyncio.sleep(0)))
+        return self._restored(step, changes, outcome)
 
     def pause(self, why: str) -> NoReturn:
         """Pauses the job, because its replay cannot restore something."""
         self.run.pause(f"{why}, and submit the job again")
 
     @contextlib.contextmanager
-    def _watching(self, step: Step, changes: ContextChanges) -> Iterator[None]:
+    def _watching(self, step: Step, changes: ContextChanges, has_access: bool) -> Iterator[None]:
         if self._lost and step.effect != "read":
             raise _ContextLost(self._describe_lost())
         # A step that runs again keeps the changes of its earlier tries.
@@ -121,8 +134,22 @@ class Tools:
         try:
             yield
         finally:
-            if changed := changes.end():
-                open_steps()[-1].changes = {_CONTEXT: changed, "at": time.time_ns()}
+            opened = open_steps()[-1]
+            # An empty record tells a write's own outcome from one that a person has supplied.
+            if (changed := changes.end()) or opened.changes or (has_access and step.effect != "read"):
+                opened.changes = {**(opened.changes or {}), _CONTEXT: changed, "at": time.time_ns()}
+
+    def _is_resolved(self, step: Step) -> bool:
+        """Whether a person may have resolved a call of this tool. A draft or an older record lacks changes too."""
+        calls = [row for row in self.run.attached().ledger() if row["tool"] == step.name and row["state"] != "denied"]
+        return not calls or any(row["settled_by"] or row["replays"] or row["state"] == "in_doubt" for row in calls)
+
+    def _check_confirmed(self, step: Step, confirmation: Outcome) -> None:
+        if not confirmation.ok:
+            why = f"the task cannot continue without the changes of `{step.name}` to its run context"
+            # The framework may catch an ordinary exception.
+            self.run.fail(f"{why}: {confirmation.text}", again=False)
+            raise LeaseLost(why)
 
     def _restored(self, step: Step, changes: ContextChanges, outcome: Outcome) -> Outcome:
         if isinstance(outcome.cause, _ContextLost):
@@ -165,6 +192,21 @@ class Tools:
 
 class _ContextLost(NoEffect):
     """A write would run with another context than the one that led to it."""
+
+
+def _lacks_changes(step: Step, outcome: Outcome) -> bool:
+    """Whether a write may have run, and its outcome has no record of its changes."""
+    if step.effect == "read" or "changes" in outcome.record or isinstance(outcome.cause, _ContextLost):
+        return False
+    return not outcome.text.startswith(f'{{"{_CONTEXT}":') if outcome.ok else outcome.text.startswith(_NO_EFFECT)
+
+
+def _confirmation(step: Step) -> Step:
+    reason = (
+        f"A person has resolved `{step.name}`, so any changes that it makes to its run context or graph state are "
+        "lost. Approve to continue without them, or deny to fail the task. Neither repeats the write."
+    )
+    return Step(step.owner, "continue_without_changes", {"tool": step.name}, "ask", step.key, reason)
 
 
 def _admitted(step: Step, outcome: Outcome) -> Outcome:
