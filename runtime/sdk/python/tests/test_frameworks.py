@@ -138,6 +138,30 @@ def test_a_misspelt_effect_stops_the_task_before_an_undeclared_write(framework, 
     assert world.bodies("refund") == []
 
 
+@each_framework
+def test_a_pattern_declares_the_tools_that_are_not_named(framework, client, run, world):
+    effects = {"*": "ask", "re*d": "ask", "search": "read"}
+    job = run(handler_of(framework, framework.agent(world.url, shop_tools(world.url)), **effects))
+    assert approve(client, job)["tool"] == "refund"
+    client.result(job, through_pauses=True)
+
+
+@pytest.mark.parametrize(
+    ("effects", "message"),
+    [
+        ({"search": "read", "ref.*": "ask"}, "`effects` names"),
+        ({"*": "read", "refnud": "ask"}, "`effects` names"),
+        ({"*": "read", "ref*": "ask"}, "give `refund` different effects"),
+    ],
+    ids=["unmatched", "misspelt", "conflict"],
+)
+@each_framework
+def test_a_doubtful_pattern_stops_the_task(framework, effects, message, client, run, world):
+    with pytest.raises(JobError, match=message):
+        client.result(run(handler_of(framework, framework.agent(world.url, shop_tools(world.url)), **effects)))
+    assert world.bodies("refund") == []
+
+
 def test_pydantic_ai_replays_retries_and_tool_returns(client, run, world):
     calls = []
 

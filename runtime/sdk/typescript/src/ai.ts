@@ -7,7 +7,7 @@ import { scope } from "./run.js";
 import type { Task } from "./task.js";
 
 export interface WrapOptions {
-  /** The effect of each tool, by name, also of subagents' tools. A tool that is not listed is a write. */
+  /** The effect of each tool, by name or by a pattern with `*`, also of subagents' tools. A tool that is not listed is a write. */
   effects?: Effects;
   /** The writer of a UI message stream. A replay repeats what the tools have written to it. */
   writer?: Writer;

@@ -54,6 +54,13 @@ describe(`wrap with AI SDK ${major}`, { concurrency: 4 }, () => {
 
   const counts = (name) => ["model", "search", "refund"].map((kind) => world.mock.log(name, kind).length);
 
+  it("applies a pattern to the tools that are not named", async (t) => {
+    const job = await start(t, "pattern", { "*": "ask", "re*d": "ask", search: "read" });
+    assert.equal((await world.approval(job)).tool, "refund");
+    await world.approve(job);
+    assert.equal(await resultOf(job, "pattern"), "search 0 | refund 0\n");
+  });
+
   it("records an undeclared tool as a write", async (t) => {
     const job = await start(t, "plain", { search: "read" });
     assert.equal(await resultOf(job, "plain"), "search 0 | refund 0\n");
@@ -585,6 +592,9 @@ describe(`wrap with AI SDK ${major}`, { concurrency: 4 }, () => {
     middleware: [(settings, task) => generateText(wrap(task, { ...settings, model: wrapLanguageModel({ model: chat(plainFetch), middleware: [{}] }) })), /middleware.*own `fetch`/],
     frozen: [(settings) => generateText({ ...settings, tools: { refund: Object.freeze(settings.tools.refund) } }), /`refund` is frozen/],
     misspelt: [(settings, task) => generateText(wrap(task, settings, { effects: { refnd: "ask" } })), /`refnd`, which is not a tool.*also list: search, refund/],
+    unmatched: [(settings, task) => generateText(wrap(task, settings, { effects: { "se.*": "read" } })), /`se\.\*`, which is not a tool/],
+    covered: [(settings, task) => generateText(wrap(task, settings, { effects: { "*": "read", refnd: "write" } })), /`refnd`, which is not a tool/],
+    conflict: [(settings, task) => generateText(wrap(task, settings, { effects: { "*": "read", "ref*": "ask" } })), /give `refund` different effects/],
     subagent: [({ model, tools, prompt }, task) => (wrap(task, {}, { effects: { pay: "ask" } }), new ToolLoopAgent({ model, tools }).generate({ prompt })), /`pay`, which is not a tool/],
     hosted: [(settings, task) => generateText(wrap(task, { ...settings, tools: { pay: { inputSchema: z.object({}) } } }, { effects: { pay: "ask" } })), /cannot ask for `pay`/],
     ...(ai.experimental_toolCaller && {

@@ -66,7 +66,8 @@ class _BaseTask:
         Returns a stand-in for `agent`, which belongs to this task also in a thread that the task has not started.
         `agent` may also be a plain OpenAI or Anthropic client, which is returned as it is.
 
-        `effects` maps tool names to `read`, `memory`, `idempotent`, `write` or `ask`. Any other tool is a write.
+        `effects` maps tool names, or patterns with `*`, to `read`, `memory`, `idempotent`, `write` or `ask`.
+        Any other tool is a write.
         With `strict`, an agent that this process runs outside any task fails while this task runs.
         """
         return cast(Agent, _frameworks.wrap(self._run, agent, effects or {}, strict))

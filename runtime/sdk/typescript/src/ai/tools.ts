@@ -136,7 +136,7 @@ export class Tools {
   copy(tools: ToolSet, own?: Effects): ToolSet {
     if (own) this.note(tools);
     this.#checkNames(tools);
-    const effectOf = (name: string) => (!own ? this.#effects.get(name) : Object.hasOwn(own, name) ? own[name] : undefined);
+    const effectOf = (name: string) => this.#effectOf(name, own && new Map(Object.entries(own)));
     return Object.fromEntries(Object.entries(tools).map(([name, tool]) => [name, !own && this.#isRecorded(name, tool) ? tool : this.#record(name, tool, Boolean(own), effectOf(name))]));
   }
 
@@ -169,13 +169,25 @@ export class Tools {
   /** A tool that another task has wrapped stays with that task. One that has since gained an approval must be recorded again. */
   #isRecorded(name: string, { execute, needsApproval }: Tool): boolean {
     const record = execute && recorded.get(execute);
-    if (!record || needsApproval || (record.name !== name && this.#effects.get(name) === "ask")) return false;
+    if (!record || needsApproval || (record.name !== name && this.#effectOf(name) === "ask")) return false;
     return record.owner === this || record.isWrapped;
+  }
+
+  /** Returns the effect that is declared for a name, or else for the patterns that match it. */
+  #effectOf(name: string, effects = this.#effects): ToolEffect | undefined {
+    const found = [...effects].filter(([key]) => (effects.has(name) ? key === name : matches(key, name)));
+    if (new Set(found.map(([, effect]) => effect)).size > 1) {
+      throw this.reject(`the patterns ${found.map(([key]) => `\`${key}\``).join(" and ")} give \`${name}\` different effects; name it in \`effects\``);
+    }
+    return found[0]?.[1];
   }
 
   /** Rejects what may be a misspelt name, which would leave its tool without the approval that was meant for it. */
   #checkNames(tools: ToolSet): void {
-    const [unknown] = [...this.#effects].find(([name, effect]) => effect === "ask" && !this.#wrappedNames.has(name) && !Object.hasOwn(tools, name)) ?? [];
+    const names = [...this.#wrappedNames, ...this.#recordedNames, ...Object.keys(tools)];
+    // With a pattern, a misspelt name may also leave a write as a read.
+    const hasPattern = [...this.#effects.keys()].some((key) => key.includes("*"));
+    const [unknown] = [...this.#effects].find(([key, effect]) => (effect === "ask" || hasPattern) && !names.some((name) => matches(key, name))) ?? [];
     const unlisted = Object.entries(tools).filter(([name, tool]) => tool.execute && !this.#effects.has(name) && !this.#isRecorded(name, tool)).map(([name]) => name);
     if (unknown && unlisted.length > 0) {
       throw this.reject(`\`effects\` names \`${unknown}\`, which is not a tool of this agent; correct it, or if a subagent has it, also list: ${unlisted.join(", ")}`);
@@ -185,7 +197,7 @@ export class Tools {
   #record(name: string, given: Tool, isWrapped: boolean, effect: ToolEffect = "write"): Tool {
     // The provider runs such a tool, or the AI SDK returns its call to the handler.
     if (!given.execute) {
-      if (this.#effects.get(name) === "ask") throw this.reject(`anthill cannot ask for \`${name}\`, which has no \`execute\`; give it one, or remove it from \`effects\``);
+      if (this.#effectOf(name) === "ask") throw this.reject(`anthill cannot ask for \`${name}\`, which has no \`execute\`; give it one, or remove it from \`effects\``);
       return given;
     }
     // The AI SDK replaces such a tool in each step.
@@ -223,7 +235,7 @@ export class Tools {
       // The AI SDK reports what this throws, such as a denial, to the model as the tool's result.
       execute: (input: object, options = {} as CallOptions) => this.#inTurn(options, effect === "memory", async () => {
         const key = options.toolCallId;
-        const isListed = this.#effects.get(name) === "ask" || (this.asks.size > 0 && this.asks.has(identityOf(name, key, input)));
+        const isListed = this.#effectOf(name) === "ask" || (this.asks.size > 0 && this.asks.has(identityOf(name, key, input)));
         const asks = isListed || (typeof needsApproval === "function" ? await needsApproval(input, options as never) : needsApproval);
         notes.delete(key);
         const step = { key, args: argsOf(input), effect: asks ? "ask" : effect, onNote: (note: string) => notes.set(key, note) } as const;
@@ -325,6 +337,11 @@ export class Tools {
 /** Some providers use one ID for several calls. */
 export function identityOf(name: string, toolCallId: string, input: unknown): string {
   return JSON.stringify([name, toolCallId, input]);
+}
+
+/** Returns whether a key of `effects` covers a name. `*` stands for any text. */
+function matches(key: string, name: string): boolean {
+  return key.includes("*") ? new RegExp(`^${key.replace(/[^\w*]/g, "\\$&").replaceAll("*", ".*")}$`).test(name) : key === name;
 }
 
 function stepNameOf(toolName: string): string {

@@ -54,7 +54,16 @@ class Tools:
 
     def is_in_memory(self, name: str, default: bool = False) -> bool:
         """Whether a tool changes only the process's memory, so that a replay runs it again."""
-        return self._effects[name] == "memory" if name in self._effects else default
+        return effect == "memory" if (effect := self._effect_of(name)) else default
+
+    def _effect_of(self, name: str) -> ToolEffect | None:
+        """Returns the effect that is declared for a name, or else for the patterns that match it."""
+        if name in self._effects:
+            return self._effects[name]
+        found = {key: effect for key, effect in list(self._effects.items()) if "*" in key and _matches(key, name)}
+        if len(set(found.values())) > 1:
+            raise PermanentError(f"the patterns {sorted(found)} give `{name}` different effects; name it in `effects`")
+        return next(iter(found.values()), None)
 
     def admit(self, step: Step) -> Outcome:
         """Passes the policy for a tool that then runs outside any step. The value is the arguments to run it with."""
@@ -81,11 +90,13 @@ class Tools:
                 self._offered.add(tool.get("function", tool).get("name"))
 
     def step(self, name: str, call_id: str | None, args: Mapping[str, Any], default: Effect = "write") -> Step:
-        if name not in self._effects and default == "write":
+        declared = self._effect_of(name)
+        # A pattern may cover a tool whose own name is misspelt.
+        if name not in self._effects and (declared or default == "write"):
             self._check_names(name)
         self._check_owner(name)
         step_name = re.sub(r"[^A-Za-z0-9_-]", "_", name)[:64]
-        effect = self._effects.get(name, default)
+        effect = declared or default
         return Step(self.run, step_name, args, "read" if effect == "memory" else effect, call_id)
 
     def call(self, step: Step, context: object, function: Callable[[Args], Any], has_access: bool = False) -> Outcome:
@@ -174,9 +185,9 @@ class Tools:
     def _check_owner(self, name: str) -> None:
         """Rejects a call that may be another task's, if that task would have it approved and this one would not."""
         found = scope.get()
-        if not found or not (found.is_loose or found.is_presumed) or self._effects.get(name) == "ask":
+        if not found or not (found.is_loose or found.is_presumed) or self._effect_of(name) == "ask":
             return
-        if any(run.tools._effects.get(name) == "ask" for run in list(wrapped)):
+        if any(run.tools._effect_of(name) == "ask" for run in list(wrapped)):
             raise PermanentError(
                 f"another task wants `{name}` approved, and this thread may be working for it; in a thread that a task "
                 "has started, run the stand-in that `task.wrap` returns"
@@ -184,7 +195,7 @@ class Tools:
 
     def _check_names(self, undeclared: str) -> None:
         """Rejects a misspelt name, which would leave its tool without the approval that was meant for it."""
-        if unknown := sorted(name for name in self._effects.keys() - self._offered if not _is_some_tool(name)):
+        if unknown := sorted(key for key in self._effects if not _is_some_tool(key, self._offered)):
             raise PermanentError(
                 f"`effects` names {unknown}, but no such tool is known; correct that, or name `{undeclared}` too"
             )
@@ -223,11 +234,18 @@ def _with_changes(value: Any) -> Any:
     return value
 
 
-def _is_some_tool(name: str) -> bool:
+def _matches(key: str, name: object) -> bool:
+    """Whether a key of `effects` covers a name. `*` stands for any text."""
+    return isinstance(name, str) and bool(re.fullmatch(".*".join(map(re.escape, key.split("*"))), name))
+
+
+def _is_some_tool(key: str, offered: set[str]) -> bool:
     """Whether the process has such a tool. A subagent's are not offered to a model until that agent runs."""
-    if name not in _tool_names():
+    if key in offered or any(_matches(key, name) for name in list(offered)):
+        return True
+    if not any(_matches(key, name) for name in _tool_names()):
         _tool_names.cache_clear()
-    return name in _tool_names()
+    return any(_matches(key, name) for name in _tool_names())
 
 
 @functools.cache
