@@ -2,6 +2,7 @@
 
 import asyncio
 import concurrent.futures
+import contextlib
 import dataclasses
 import json
 import operator
@@ -28,7 +29,7 @@ from langgraph.store.memory import InMemoryStore
 from langgraph.types import Command
 from mock_world import approve, in_doubt, until
 
-from anthill import JobError, NoEffect
+from anthill import JobError, NoEffect, StepFailed
 from anthill._frameworks import pydantic_ai as adapter
 
 if TYPE_CHECKING:
@@ -235,9 +236,31 @@ def test_a_job_succeeds_only_with_its_run_context(is_lost, client, replay, world
     job = replay(handler)
     if is_lost:
         row = until(lambda: (row := client.show(job)).get("reason") == "diverged" and row)
-        assert "`connection`, which `note` has set" in row["detail"] and "`memory`" in row["detail"]
+        assert "`restart` did not run" in row["detail"] and "`connection`, which `note` has set" in row["detail"]
     else:
         assert json.loads(client.result(job, through_pauses=True)) == ["late"]
+
+
+def test_a_job_that_lacks_its_run_context_resumes_once_the_tool_is_memory(client, run, world):
+    effects = {"note": "read"}
+
+    def note(ctx: pydantic_ai.RunContext[Notes]) -> None:
+        ctx.deps.connection = object()
+
+    async def handler(task):
+        await task.wrap(PydanticAI.agent(world.url, [note]), effects=effects).run("order", deps=(deps := Notes([])))
+        with contextlib.suppress(StepFailed):
+            await task.step("restart", lambda: None, effect="ask")
+        return deps.connection is not None
+
+    world.script = lambda _: [[("note", {})]]
+    job = run(handler, waits=False)
+    [call] = until(lambda: client.approvals(job_id=job))
+    client.deny(call["approval"]["approval_id"], "only a restart")
+    assert "declare it as `memory`" in pause_of(client, job)
+    effects["note"] = "memory"
+    client.resume(job)
+    assert client.result(job, through_pauses=True).strip() == "true"
 
 
 def test_a_dataclass_is_restored_in_a_field_without_an_annotation(replayed, world):

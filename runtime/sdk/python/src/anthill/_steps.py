@@ -74,6 +74,10 @@ class Outcome:
             return text or None
 
 
+class _ContextLost(NoEffect):
+    """A write would run with another context than the one that led to it."""
+
+
 class _Unrecorded:
     def __init__(self, run: Run, why: str) -> None:
         self._run, self._why = run, why
@@ -114,7 +118,7 @@ class Step:
                 if _repeats_requests(step, answer):
                     self._restart()
                 answer = answer or self.owner.send(self._intent())
-        return Outcome.of(self.owner, answer, cause)
+        return self._outcome(answer, cause)
 
     async def arun(self, function: Callable[[Args], Awaitable[Any]]) -> Outcome:
         with self.owner.taking(self):
@@ -135,6 +139,12 @@ class Step:
                 if _repeats_requests(step, answer):
                     await self.owner.in_thread(self._restart)
                 answer = answer or await self.owner.asend(self._intent())
+        return self._outcome(answer, cause)
+
+    def _outcome(self, answer: Message, cause: Exception | None) -> Outcome:
+        if isinstance(cause, _ContextLost):
+            remedy = "keep JSON values or annotated fields there, and submit the job again"
+            self.owner.pause(f"`{self.name}` did not run: {cause}; {remedy}")
         return Outcome.of(self.owner, answer, cause)
 
     def _restart(self) -> None:
@@ -155,6 +165,8 @@ class Step:
     def _opened(self, step: OpenStep) -> Iterator[None]:
         if self.owner.has_ended:
             raise LeaseLost("the task's lease has ended")
+        if self.effect != "read" and self.owner.tools and (loss := self.owner.tools.loss):
+            raise _ContextLost(loss)
         token = scope.set(Scope(self.owner, (*open_steps(), step)))
         try:
             yield

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any, NoReturn, get_args
 
-from .._errors import LeaseLost, NoEffect, PermanentError
+from .._errors import LeaseLost, PermanentError
 from .._options import Effect, ToolEffect
 from .._run import Run, open_steps, scope
 from .._steps import Args, Outcome, Step
@@ -77,11 +77,13 @@ class Tools:
 
     def check_restored(self) -> None:
         """Pauses the job if its result may depend on something that the replay has lost."""
-        if self._lost:
-            self.run.pause(f"{self._describe_lost()}; {_LOST_REMEDY}")
+        if self.loss:
+            self.run.pause(f"{self.loss}; {_LOST_REMEDY}")
 
-    def _describe_lost(self) -> str:
-        return f"after a restart, {', '.join(self._lost)} could not be restored"
+    @property
+    def loss(self) -> str | None:
+        """Describes what the replay could not restore, if anything."""
+        return f"after a restart, {', '.join(self._lost)} could not be restored" if self._lost else None
 
     def note_offered(self, tools: Any) -> None:
         """Notes the names in the `tools` of a request to a model."""
@@ -137,8 +139,6 @@ class Tools:
 
     @contextlib.contextmanager
     def _watching(self, step: Step, changes: ContextChanges, has_access: bool) -> Iterator[None]:
-        if self._lost and step.effect != "read":
-            raise _ContextLost(self._describe_lost())
         # A step that runs again keeps the changes of its earlier tries.
         if not changes.has_begun:
             changes.begin()
@@ -163,8 +163,6 @@ class Tools:
             raise LeaseLost(why)
 
     def _restored(self, step: Step, changes: ContextChanges, outcome: Outcome) -> Outcome:
-        if isinstance(outcome.cause, _ContextLost):
-            self.pause(f"`{step.name}` did not run: {outcome.cause}; keep JSON values or annotated fields there")
         if not changes.has_begun and outcome.ok and outcome.text.startswith(f'{{"{_ADMITTED}":'):
             self.run.pause(f"`{step.name}` was recorded with the effect `memory`; restore that and resume the job")
         if outcome.ok and outcome.text.startswith(f'{{"{_CONTEXT}":'):
@@ -201,13 +199,9 @@ class Tools:
             )
 
 
-class _ContextLost(NoEffect):
-    """A write would run with another context than the one that led to it."""
-
-
 def _lacks_changes(step: Step, outcome: Outcome) -> bool:
     """Whether a write may have run, and its outcome has no record of its changes."""
-    if step.effect == "read" or "changes" in outcome.record or isinstance(outcome.cause, _ContextLost):
+    if step.effect == "read" or "changes" in outcome.record:
         return False
     return not outcome.text.startswith(f'{{"{_CONTEXT}":') if outcome.ok else outcome.text.startswith(_NO_EFFECT)
 
