@@ -97,6 +97,30 @@ def test_a_rehearsal_can_ignore_a_variable(options):
     rehearse("worker.py", "memory", ignore=["cart"], at=[], **options)
 
 
+NESTED = """
+def research(task):
+    sources = []
+
+    def search():
+        sources.append("a book")
+
+    task.step("search", search)
+    return sources
+
+worker.role("nested")(lambda task, effect: task.step("research", lambda: research(task), effect=effect))
+"""
+
+
+def test_a_rehearsal_names_a_variable_that_a_crash_within_a_read_loses(options):
+    Path("worker.py").write_text(f"{WORKER}{NESTED}worker.run()")
+    with pytest.raises(
+        RehearsalFailed, match=r"within a read:\n- `search` \(worker.py:26\) changes `research.sources`"
+    ):
+        rehearse("worker.py", "read", role="nested", at=[], **options)
+    rehearse("worker.py", "read", role="nested", at=[], ignore=["research.sources"], **options)
+    rehearse("worker.py", "write", role="nested", at=[], **options)
+
+
 OUTSIDE = """
 import httpx2, urllib.request
 

@@ -10,6 +10,8 @@ export interface Entry {
   roles?: string[];
   request?: string;
   step?: string;
+  /** A step within reads. After a crash those run again, and it does not. */
+  inner?: string;
   args?: unknown;
   effect?: string;
   line?: string;
@@ -31,16 +33,19 @@ export class RehearsedRun extends Run {
   #count = 0;
 
   override async taking<T>({ name, args, effect, source }: StepInfo, take: () => Promise<T>): Promise<T> {
-    if (this.steps.length > 0) return take();
+    if (this.steps.some(({ gate }) => gate)) return take();
+    const isInner = this.steps.length > 0;
     const line = inspect(source)?.line;
-    writeLog({ request: `the step \`${name}\``, line });
     const watched = effect === "memory" ? [] : [source];
-    this.#functions.push(...watched);
+    if (!isInner) {
+      writeLog({ request: `the step \`${name}\``, line });
+      this.#functions.push(...watched);
+    }
     const before = memoryOf(watched);
     const result = await take();
     const changed = Object.entries(memoryOf(watched)).filter(([variable, digest]) => before[variable] !== digest).map(([variable]) => variable);
-    writeLog({ step: name, args, effect, line, changed });
-    if (String(++this.#count) === process.env.ANTHILL_REHEARSAL_KILL) await this.#die();
+    writeLog(isInner ? { inner: name, line, changed } : { step: name, args, effect, line, changed });
+    if (!isInner && String(++this.#count) === process.env.ANTHILL_REHEARSAL_KILL) await this.#die();
     return result;
   }
 

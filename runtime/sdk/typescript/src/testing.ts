@@ -109,6 +109,9 @@ export async function rehearse(worker: string | URL | string[], goal: string, op
       const when = kill ? `step ${kill}, \`${steps[kill - 1]}\`` : "its last step";
       if (faults.length > 0) throw new RehearsalError([`the job does not end the same if its worker dies after ${when}:`, ...faults].join("\n- "));
     }
+    // A replay skips the steps within a recorded read, so only the first run shows what a crash among them loses.
+    const [loss] = first.flatMap((entry) => (entry.inner ? describeLoss(entry, entry.changed!.filter((name) => !ignore.includes(name))) : []));
+    if (loss) throw new RehearsalError(`the job does not end the same if its worker dies within a read:\n- ${loss}`);
     return { result: last(first, "memory")!.result, steps, kills };
   } finally {
     await stopDaemon?.();
@@ -151,11 +154,18 @@ function last(log: Entry[], kind: keyof Entry): Entry | undefined {
   return log.findLast((entry) => entry[kind] !== undefined);
 }
 
+function named({ step, inner, line }: Entry): string {
+  return `\`${step ?? inner}\`${line ? ` (${line})` : ""}`;
+}
+
+function describeLoss(entry: Entry, lost: string[]): string[] {
+  return lost.length > 0 ? [`${named(entry)} changes \`${lost.join("`, `")}\`, which a crash loses; ${REMEDY}`] : [];
+}
+
 /** Describes how a replay differs from the first run, and names the steps that may be the cause. */
 function compare(first: Entry[], replay: Entry[], ignore: string[]): string[] {
   const [old, now, stopped, request] = [last(first, "memory")!, last(replay, "memory"), last(replay, "error"), last(replay, "request")];
   const steps = first.filter(({ step, effect }) => step && effect !== "memory");
-  const named = ({ step, line }: Entry) => `\`${step}\`${line ? ` (${line})` : ""}`;
   const faults: string[] = [];
   if (!now) {
     faults.push(`the replay stopped: ${stopped?.error}`);
@@ -167,7 +177,7 @@ function compare(first: Entry[], replay: Entry[], ignore: string[]): string[] {
   }
   const causes = steps.flatMap((entry) => {
     const lost = entry.changed!.filter((name) => !ignore.includes(name) && (!now || old.memory![name] !== now.memory![name]));
-    return lost.length > 0 ? `${named(entry)} changes \`${lost.join("`, `")}\`, which a crash loses; ${REMEDY}` : [];
+    return describeLoss(entry, lost);
   });
   if (faults.length > 0 && causes.length === 0) {
     const [skipped, repeated] = [steps.filter(({ line }) => line), first.filter(({ effect }) => effect === "memory")].map((entries) => [...new Set(entries.map(named))].join(", "));

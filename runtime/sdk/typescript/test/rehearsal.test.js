@@ -42,6 +42,11 @@ describe("rehearse", { concurrency: 2 }, () => {
     });
   }
 
+  it("names a variable that a crash within a read loses", async () => {
+    await assert.rejects(rehearse(script, "nests", { at: [], ignore: ["cart"] }), /within a read:\n- `search` .* changes `sources`/);
+    await rehearse(script, "nests", { at: [], ignore: ["cart", "sources"] });
+  });
+
   it("rejects an unknown role, and a worker that never ends", async () => {
     await assert.rejects(rehearse(script, "goal", { role: "shp" }), /the worker has the roles shop/);
     await assert.rejects(rehearse([process.execPath, "--eval", "setInterval(() => {}, 1000)"], "goal", { timeoutSeconds: 0.2 }), /has not ended its job after 0.2 s/);

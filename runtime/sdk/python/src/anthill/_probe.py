@@ -49,7 +49,8 @@ class RehearsedRun(Run):
     @contextlib.contextmanager
     def taking(self, step: "Step") -> Iterator[None]:
         if open_steps():
-            yield
+            with _watching_captured(step):
+                yield
             return
         write_log(request=f"the step `{step.name}`", line=_caller(self._latest.transport.loop))
         before = _memory()
@@ -84,6 +85,18 @@ class RehearsedRun(Run):
         self.stop_worker()
         self.attached().send({"fail": {"message": "a rehearsal killed its worker", "again": True}})
         os.kill(os.getpid(), getattr(signal, "SIGKILL", signal.SIGTERM))
+
+
+@contextlib.contextmanager
+def _watching_captured(step: "Step") -> Iterator[None]:
+    """Logs the captured variables that a step changes within reads. After a crash those run again, and it does not."""
+    names = {name for each in _functions() if each.__name__ == step.name for name in each.__code__.co_freevars}
+    before = _memory() if names and not any(each.is_exclusive for each in open_steps()) else {}
+    yield
+    after = _memory() if before else {}
+    changed = [name for name in after if name.rpartition(".")[2] in names and before.get(name) != after[name]]
+    if changed:
+        write_log(inner=step.name, variables=changed, line=_definition(step.name))
 
 
 @functools.cache

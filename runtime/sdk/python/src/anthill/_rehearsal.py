@@ -91,6 +91,7 @@ def rehearse(
             if faults := _compare(first, replay, ignore):
                 when = f"after step {kill}, `{steps[kill - 1]}`" if kill else "after its last step"
                 raise RehearsalFailed("\n".join([f"the job does not end the same if its worker dies {when}:", *faults]))
+        _check_inner(first, ignore)
         return Rehearsal(_last(first, "result")["result"], steps, kills)
 
 
@@ -207,6 +208,15 @@ def _check_outside(first: list[Entry], ignore: Collection[str]) -> None:
     if faults:
         remedy = "make each a step with `task.as_step`, or name its host in `ignore` if it may be repeated"
         raise RehearsalFailed("\n".join([f"a replay would repeat requests outside any step; {remedy}:", *faults]))
+
+
+def _check_inner(first: list[Entry], ignore: Collection[str]) -> None:
+    """A replay skips the steps within a recorded read, so only the first run shows what a crash among them loses."""
+    for entry in first:
+        if lost := sorted(set(entry.get("variables", ())) - set(ignore)):
+            step = _named({**entry, "step": entry["inner"]})
+            fault = f"- {step} changes `{'`, `'.join(lost)}`, which a crash loses; {_REMEDY}"
+            raise RehearsalFailed(f"the job does not end the same if its worker dies within a read:\n{fault}")
 
 
 def _kill_points(steps: list[str], at: Collection[int | str] | None) -> list[int]:
