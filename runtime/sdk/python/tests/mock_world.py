@@ -7,6 +7,17 @@ import urllib.request
 import uuid
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+_USAGE = {"input_tokens": 10, "output_tokens": 10}
+# The events of an empty reply in the other two protocols.
+_EVENTS = {
+    "/v1/messages": [
+        {"type": "message_start", "message": {"usage": _USAGE}},
+        {"type": "message_delta", "delta": {"stop_reason": "end_turn"}, "usage": _USAGE},
+        {"type": "message_stop"},
+    ],
+    "/v1/responses": [{"type": "response.completed", "response": {"status": "completed", "usage": _USAGE}}],
+}
+
 
 def until(condition):
     """Returns the first true value of `condition`. The deadline only keeps a broken test from hanging."""
@@ -115,6 +126,8 @@ class _Handler(BaseHTTPRequestHandler):
             return self._complete(json.loads(raw))
         if self.path not in ("/search", "/refund"):
             self.server.arrive(None, self.path, raw)
+            if events := _EVENTS.get(self.path):
+                return self._respond("text/event-stream", "".join(f"data: {json.dumps(each)}\n\n" for each in events))
             return self._respond("application/json", "{}")
         body = json.loads(raw)
         self.server.arrive(body["order"], f"{self.path[1:]}{body.get('page', '')}", body)

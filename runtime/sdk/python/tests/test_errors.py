@@ -263,6 +263,16 @@ def test_any_use_of_a_lost_attribute_pauses_but_logging_its_exception_does_not(u
     assert "`Declined.amount` could not be restored" in str(row["detail"]) and len(logged) == 2
 
 
+def test_a_writes_long_exception_keeps_its_class(twice):
+    fields = {f"field{number}": "x" * 1900 for number in range(3)}
+
+    def read(task):
+        error = caught(task, lambda: declined(args=("y" * 20_000,), **fields), "write")
+        return isinstance(error, Declined), error.code, error.field2
+
+    assert twice(read)[1] == [(True, 51, "x" * 1900)] * 2
+
+
 def test_a_replay_pauses_at_an_exception_that_was_cut_short(twice):
     fields = {f"field{number}": "x" * 1900 for number in range(10)}
     row, seen = twice(lambda task: caught(task, lambda: declined(**fields), "write").code)
