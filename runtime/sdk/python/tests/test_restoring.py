@@ -31,6 +31,7 @@ from mock_world import approve, in_doubt, until
 
 from anthill import JobError, NoEffect, StepFailed
 from anthill._frameworks import pydantic_ai as adapter
+from anthill._http import Transport
 
 if TYPE_CHECKING:
     from sqlite3 import Connection
@@ -355,6 +356,17 @@ def test_a_list_is_restored_as_a_run_context(replayed, world):
     assert replayed(handler) == ["late"]
 
 
+def test_the_fields_of_a_list_are_restored_too(replayed, world):
+    class Cart(list):
+        pass
+
+    async def handler(task):
+        cart = await charging("pydantic-ai", world, lambda cart: setattr(cart, "total", 3))(task, Cart())
+        return vars(cart)
+
+    assert replayed(handler) == {"total": 3}
+
+
 def charging(name, world, charge, *, takes_context=True):
     """Returns a function of a task and a context. It runs an agent whose tool passes its own context to `charge`."""
 
@@ -368,7 +380,7 @@ def charging(name, world, charge, *, takes_context=True):
     def in_openai_agents(ctx: agents.RunContextWrapper) -> str:
         return charge(ctx.context)
 
-    def in_langchain(runtime: ToolRuntime) -> str:
+    def in_langchain(runtime: ToolRuntime[dict | None]) -> str:
         """Charges."""
         return charge(runtime.context)
 
@@ -530,3 +542,48 @@ def test_the_changes_of_a_cancelled_tool_are_not_lost_silently(effect, client, r
     else:
         approve(client, job)
         assert json.loads(client.result(job, through_pauses=True)) == {"tries": 1}
+
+
+@pytest.fixture
+def cancelled_at_charge(monkeypatch):
+    """Runs a coroutine. Unless it is the first, it is cancelled once it has asked for the step `charge`."""
+    post, runs = Transport.try_post, []
+
+    async def try_post(transport, path, body):
+        if len(runs) > 1 and b'"name":"charge"' in body:
+            runs[-1].cancel()
+            await asyncio.Event().wait()
+        return await post(transport, path, body)
+
+    async def cancelled_at_charge(coroutine):
+        runs.append(asyncio.ensure_future(coroutine))
+        await asyncio.gather(runs[-1], return_exceptions=True)
+        assert runs[-1].cancelled() == (len(runs) > 1)
+
+    monkeypatch.setattr(Transport, "try_post", try_post)
+    monkeypatch.setattr("anthill._frameworks.tools._LATE_SECONDS_MAX", 120)
+    return cancelled_at_charge
+
+
+@pytest.mark.parametrize("name", FRAMEWORKS)
+def test_a_replay_restores_the_changes_of_a_tool_that_it_cancels(name, cancelled_at_charge, replayed, world):
+    async def handler(task):
+        call = charging(name, world, lambda context: context.setdefault("receipt", "paid"))
+        await cancelled_at_charge(call(task, context := {"user": "ann"}))
+        return dict(context)
+
+    assert replayed(handler) == {"user": "ann", "receipt": "paid"}
+
+
+@pytest.mark.parametrize("name", FRAMEWORKS)
+def test_a_replay_that_cancels_a_resolved_write_needs_approval(name, cancelled_at_charge, client, run, world):
+    async def handler(task):
+        await cancelled_at_charge(charging(name, world, time_out)(task, {}))
+        return await task.step("ship", lambda: ["shipped"])
+
+    job = run(handler, waits=False)
+    resolve(client)
+    approval = question_of(client, job)
+    assert client.show(job)["effects"]["done"] == 1
+    client.approve(approval)
+    assert json.loads(client.result(job, through_pauses=True)) == ["shipped"]

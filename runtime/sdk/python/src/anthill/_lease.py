@@ -101,6 +101,11 @@ class Lease:
         """Calls `send` in the background. The task's last message waits for it."""
         self._reports.append(spawn(send))
 
+    def await_reports(self) -> None:
+        """Waits for the reports so far, and raises if one of them has failed."""
+        for report in list(self._reports):
+            report.result()
+
     def call_model(
         self, path: str, body: bytes, headers: Mapping[str, str], room: Room
     ) -> Generator[bytes, None, None]:

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import threading
 from collections.abc import Callable, Generator, Iterator, Mapping
+from concurrent import futures
 from concurrent.futures import Future
 from contextvars import ContextVar
 from dataclasses import dataclass, field
@@ -12,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from . import _exceptions
 from ._errors import AnthillError, LeaseLost, PermanentError
 from ._lease import Lease, Message, Room
-from ._threads import in_thread
+from ._threads import in_thread, spawn
 from ._wire import decode, encode, to_json
 
 if TYPE_CHECKING:
@@ -59,6 +60,8 @@ class Scope:
 
 
 scope: ContextVar[Scope | None] = ContextVar("anthill_scope", default=None)
+# Whether the caller is within `Run.settle`.
+_is_settling = ContextVar("anthill_is_settling", default=False)
 
 
 def open_steps() -> tuple[OpenStep, ...]:
@@ -100,6 +103,8 @@ class Run:
         self._answered: list[bytes] = []
         self._proposals: list[Message] = []
         self._open: list[OpenStep] = []
+        # For each open call of `settle`, the steps that it was made within.
+        self._settling: dict[Future[None], set[OpenStep]] = {}
         self._room = threading.Semaphore(_IN_FLIGHT_MAX)
         # For each reply of a model, the steps that its call was made within.
         self._replies: list[tuple[OpenStep, ...]] = []
@@ -169,6 +174,7 @@ class Run:
 
         Returns None for a `done` whose outcome is unknown, if the lease ends first. Its intent must be sent again.
         """
+        futures.wait(self._awaited_by(message))
         with self._model_call() if "ask" in message else contextlib.nullcontext():
             while True:
                 lease = self.attached()
@@ -186,8 +192,12 @@ class Run:
                 if step and message["done"].get("unknown"):
                     return None
 
-    async def asend(self, message: Message, step: OpenStep | None = None) -> Any:
-        """Like `send`, and needs no thread while the lease lasts."""
+    async def asend(
+        self, message: Message, step: OpenStep | None = None, if_late: Callable[[Message], object] = lambda _: None
+    ) -> Any:
+        """Like `send`, and needs no thread while the lease lasts. `if_late` gets a result after a cancellation."""
+        if settling := self._awaited_by(message):
+            await in_thread(lambda: futures.wait(settling))
         lease = self._lease
         if lease and not (step and step.result) and self._prepare(lease, message, step):
 
@@ -195,6 +205,8 @@ class Run:
                 if run := answer and answer.get("run"):
                     done = {"id": run["id"], "ok": False, "text": "the step was cancelled before it started"}
                     lease.send({"done": done})
+                elif answer:
+                    if_late(answer)
 
             try:
                 answer = await lease.asend(message, self._room_for(message, step), if_cancelled=withdraw)
@@ -222,6 +234,28 @@ class Run:
                 # The handler is being cancelled. Its other asyncio tasks would log any other exception as a fault.
                 raise asyncio.CancelledError from error
             raise
+
+    def settle(self, function: Callable[[Lease], object]) -> Future[None]:
+        """Calls `function` in the background with the latest lease. New requests wait for it."""
+        lease = self._latest
+
+        def call() -> None:
+            _is_settling.set(True)
+            try:
+                function(lease)
+            except BaseException:
+                self.end()
+                raise
+
+        self._settling[future := spawn(call)] = set(open_steps())
+        future.add_done_callback(self._settling.pop)
+        return future
+
+    def _awaited_by(self, message: Message) -> list[Future[None]]:
+        if "done" in message or "progress" in message or _is_settling.get():
+            return []
+        # A cancelled request may be queued behind an open step that it is not within, which must be able to end.
+        return [future for future, steps in self._settling.copy().items() if steps.issuperset(open_steps())]
 
     def cancel(self, step: OpenStep) -> None:
         """Reports in the background that a step was cancelled while it ran."""

@@ -120,9 +120,12 @@ class Step:
                 answer = answer or self.owner.send(self._intent())
         return self._outcome(answer, cause)
 
-    async def arun(self, function: Callable[[Args], Awaitable[Any]]) -> Outcome:
+    async def arun(
+        self, function: Callable[[Args], Awaitable[Any]], if_late: Callable[[Message], object] = lambda _: None
+    ) -> Outcome:
+        """`if_late` gets the recorded answer, in another thread, if the call is cancelled before that arrives."""
         with self.owner.taking(self):
-            answer, cause = await self.owner.asend(self._intent()), None
+            answer, cause = await self.owner.asend(self._intent(), if_late=if_late), None
             while step := answer.get("run"):
                 try:
                     with self._opened(step):

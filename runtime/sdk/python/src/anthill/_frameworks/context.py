@@ -75,10 +75,9 @@ class ContextChanges:
         context = self.context
         if isinstance(context, Mapping):
             return {name: value for name, value in context.items() if isinstance(name, str)}
-        if isinstance(context, list | set):
-            return {"items": context}
         names = [*getattr(context, "__dict__", ()), *getattr(context, "__slots__", ())]
-        return {name: getattr(context, name) for name in names if not name.startswith("_") and hasattr(context, name)}
+        fields = {name: getattr(context, name) for name in names if not name.startswith("_") and hasattr(context, name)}
+        return {"items": context, **fields} if isinstance(context, list | set) else fields
 
     def _typed(self, name: str, stored: Any, module: str = "", kind: str = "") -> Any:
         from pydantic import TypeAdapter

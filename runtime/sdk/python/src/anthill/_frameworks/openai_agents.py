@@ -1,5 +1,6 @@
 """The adapter for openai-agents."""
 
+import asyncio
 import copy
 import inspect
 import json
@@ -104,7 +105,11 @@ async def _execute_batch(tools: Tools, original: Any, batch: Any) -> Any:
     """A replay must make the changes of `memory` tools in the same order."""
     if any(tools.is_in_memory(each.function_tool.name) for each in batch.tool_runs):
         batch.max_function_tool_concurrency = 1
-    return await original(batch)
+    try:
+        return await original(batch)
+    except asyncio.CancelledError:
+        await tools.await_cancelled()
+        raise
 
 
 def _recorded(tools: Tools, tool: Any) -> Any:

@@ -8,14 +8,16 @@ import json
 import re
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping
+from concurrent.futures import wait
 from dataclasses import replace
 from typing import Any, NoReturn, get_args
 
 from .._errors import LeaseLost, PermanentError
+from .._lease import Lease, Message
 from .._options import Effect, ToolEffect
 from .._run import Run, open_steps, scope
 from .._steps import Args, Outcome, Step
-from .context import ContextChanges
+from .context import ContextChanges, is_changeable
 
 # The classes of the frameworks' tools. Their instances have a `name`.
 TOOL_CLASSES: list[type] = []
@@ -25,6 +27,8 @@ wrapped: set[Run] = set()
 _CONTEXT = "anthill/context"
 _ADMITTED = "anthill/admitted"
 _NO_EFFECT = "the call had no effect"
+# How long a cancellation waits for a recorded outcome. A request that has none may be queued for much longer.
+_LATE_SECONDS_MAX = 1
 _LOST_REMEDY = (
     "if that tool changes nothing else, declare it as `memory` and resume the job; "
     "otherwise keep JSON values or annotated fields there"
@@ -43,6 +47,8 @@ class Tools:
         self._offered: set[str] = set()
         # The parts of a run context that a replay could not restore.
         self._lost: list[str] = []
+        # The open calls whose outcomes may have changes.
+        self._awaiting: dict[ContextChanges, asyncio.Task[Any] | None] = {}
 
     def declare(self, effects: Mapping[str, ToolEffect]) -> None:
         """Adds the effects of tools. Of two for one name, the more careful one applies."""
@@ -114,8 +120,8 @@ class Tools:
             return _with_changes(value)
 
         outcome = step.run(run)
-        if has_access and _lacks_changes(step, outcome) and self._is_resolved(step):
-            self._check_confirmed(step, _confirmation(step).run(lambda _: None))
+        if has_access and _lacks_changes(step, outcome):
+            self._confirm_loss(step)
         return self._restored(step, changes, outcome)
 
     async def acall(
@@ -128,10 +134,36 @@ class Tools:
                 value = await function(args)
             return _with_changes(value)
 
-        outcome = await step.arun(run)
-        if has_access and _lacks_changes(step, outcome) and await self.run.in_thread(lambda: self._is_resolved(step)):
-            self._check_confirmed(step, await _confirmation(step).arun(lambda _: asyncio.sleep(0)))
+        late: list[Message] = []
+
+        def settle_late(lease: Lease) -> None:
+            lease.await_reports()
+            for answer in late:
+                if _lacks_changes(step, outcome := Outcome.of(self.run, answer)) and has_access:
+                    self._confirm_loss(step)
+                self._restored(step, changes, outcome)
+                self.check_restored()
+
+        if has_access or is_changeable(context):
+            self._awaiting[changes] = asyncio.current_task()
+        try:
+            outcome = await step.arun(run, late.append)
+        except asyncio.CancelledError:
+            if changes in self._awaiting and not changes.has_begun and not self.run.has_ended:
+                settling = self.run.settle(settle_late)
+                await self.run.in_thread(lambda: wait([settling], _LATE_SECONDS_MAX))
+            raise
+        finally:
+            self._awaiting.pop(changes, None)
+        if has_access and _lacks_changes(step, outcome):
+            await self.run.in_thread(self.run.settle(lambda _: self._confirm_loss(step)).result)
         return self._restored(step, changes, outcome)
+
+    async def await_cancelled(self) -> None:
+        """Lets cancelled calls restore their changes, for a framework that does not wait for them itself."""
+        loop, awaiting = asyncio.get_running_loop(), list(self._awaiting.items())
+        if tasks := [task for changes, task in awaiting if task and task.get_loop() is loop and not changes.has_begun]:
+            await asyncio.wait(tasks, timeout=_LATE_SECONDS_MAX)
 
     def pause(self, why: str) -> NoReturn:
         """Pauses the job, because its replay cannot restore something."""
@@ -155,8 +187,9 @@ class Tools:
         calls = [row for row in self.run.attached().ledger() if row["tool"] == step.name and row["state"] != "denied"]
         return not calls or any(row["settled_by"] or row["replays"] or row["state"] == "in_doubt" for row in calls)
 
-    def _check_confirmed(self, step: Step, confirmation: Outcome) -> None:
-        if not confirmation.ok:
+    def _confirm_loss(self, step: Step) -> None:
+        """Waits for the approval to continue without a write's changes, if a person may have resolved it."""
+        if self._is_resolved(step) and not (confirmation := _confirmation(step).run(lambda _: None)).ok:
             why = f"the task cannot continue without the changes of `{step.name}` to its run context"
             # The framework may catch an ordinary exception.
             self.run.fail(f"{why}: {confirmation.text}", again=False)
