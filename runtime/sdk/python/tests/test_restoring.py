@@ -452,6 +452,32 @@ def test_a_denial_fails_a_task_that_lacks_changes(client, run, world):
         client.result(job, through_pauses=True)
 
 
+class TestAPolicyThatDeniesByDefault:
+    @pytest.fixture
+    def anthill_config(self, anthill_config, tmp_path):
+        self.file = tmp_path / "policy.toml"
+        self.allow("charge")
+        return f'{anthill_config}policy.file = "{self.file}"'
+
+    def allow(self, *tools):
+        rule = f'{{ name = "a", tools = {json.dumps(tools)}, decision = "allow" }}'
+        self.file.write_text(f'default = "deny"\nrules = [{rule}]')
+
+    def test_it_pauses_a_job_that_lacks_changes_until_it_has_a_rule(self, anthill_daemon, client, run, world):
+        async def handler(task):
+            return await charging("pydantic-ai", world, time_out)(task, {})
+
+        job = run(handler)
+        resolve(client)
+        assert "add a policy rule" in pause_of(client, job)
+        self.allow("charge", "continue_without_changes")
+        anthill_daemon.kill()
+        anthill_daemon.start()
+        client.resume(job)
+        client.approve(question_of(client, job))
+        assert client.result(job, through_pauses=True) == "{}"
+
+
 def with_runtime(runtime: ToolRuntime):
     return time_out(runtime.state)
 

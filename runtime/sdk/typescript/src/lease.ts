@@ -10,6 +10,7 @@ export interface ModelCall {
 }
 
 interface LedgerRow {
+  task_id: string;
   tool: string;
   state: string;
   settled_by: string | null;

@@ -1,7 +1,9 @@
 import assert from "node:assert/strict";
 import { AsyncResource } from "node:async_hooks";
+import { writeFileSync } from "node:fs";
 import http from "node:http";
 import { createRequire } from "node:module";
+import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
 import { inspect } from "node:util";
 import { createAnthropic } from "@ai-sdk/anthropic";
@@ -21,12 +23,15 @@ const viaGlobal = (url, init) => fetch(url, init);
 const viaHttp = (url, { method, headers, body }) => new Promise((resolve, reject) => http.request(url, { method, headers }, resolve).on("error", reject).end(body));
 for (const name of ["OPENAI_API_KEY", "ANTHROPIC_API_KEY"]) delete process.env[name];
 
-const config = ({ mock }) => `
+const writePolicy = (dir, decision) => writeFileSync(join(dir, "policy.toml"), `default = "allow"
+  rules = [{ name = "bills", tools = ["continue_without_changes"], when = "args.tool == 'bill'", decision = "${decision}" }]`);
+const config = ({ mock, dir }) => (writePolicy(dir, "deny"), `
+  policy.file = "policy.toml"
   policy.draft_safe = ["draft/draft"]
   models.providers.openai = { kind = "responses", base_url = "${mock.url}/v1", allow = { web_search = 0 } }
   models.providers.anthropic = { kind = "anthropic", base_url = "${mock.url}/v1" }
   models.prices."openai/*" = { usd_per_million_in = 1.0, usd_per_million_out = 1.0 }
-  models.prices."anthropic/*" = { usd_per_million_in = 1.0, usd_per_million_out = 1.0 }`;
+  models.prices."anthropic/*" = { usd_per_million_in = 1.0, usd_per_million_out = 1.0 }`);
 
 describe(`wrap with AI SDK ${major}`, { concurrency: 4 }, () => {
   const world = new World();
@@ -368,12 +373,12 @@ describe(`wrap with AI SDK ${major}`, { concurrency: 4 }, () => {
   });
 
   /** Starts a job whose tool `charge` times out in its last turn, and resolves that write. Each wait restarts the handler, unless it `waits`. */
-  async function resolved(t, role, { finding = "done", waits = false, turns = 1, hasContext = true, writer, executeOf = (charge) => (_, options) => charge(options) }) {
+  async function resolved(t, role, { name = "charge", finding = "done", waits = false, turns = 1, hasContext = true, writer, executeOf = (charge) => (_, options) => charge(options) }) {
     let charges = 0;
-    const tools = { charge: toolOf(executeOf(() => (++charges < turns ? "paid" : Promise.reject(new Error("timed out"))))) };
+    const tools = { [name]: toolOf(executeOf(() => (++charges < turns ? "paid" : Promise.reject(new Error("timed out"))))) };
     world.mock.turns.set(role, turns);
     await world.serve(t, role, async (task, prompt) => {
-      const contexts = hasContext && { experimental_context: {}, toolsContext: { charge: {} } };
+      const contexts = hasContext && { experimental_context: {}, toolsContext: { [name]: {} } };
       await generateText({ ...wrap(task, { ...settingsFor(world.mock.url), tools, ...contexts }, { writer }), prompt });
       return task.step("ship", () => String(charges), { effect: "ask" });
     }, waits ? {} : { waitingMax: 0 });
@@ -395,6 +400,17 @@ describe(`wrap with AI SDK ${major}`, { concurrency: 4 }, () => {
       assert.equal(Number(await world.result(job)), options.turns ?? 1);
     });
   }
+
+  it("pauses while the policy denies that approval", async (t) => {
+    const job = await resolved(t, "lacks-rule", { name: "bill" });
+    await until(async () => (await world.client.jobs.show(job)).reason === "diverged");
+    writePolicy(world.dir, "ask");
+    await world.cli("reload");
+    await world.client.jobs.resume(job);
+    assert.equal((await world.approval(job)).tool, "continue_without_changes");
+    await world.approve(job);
+    await until(async () => (await world.approval(job)).tool === "ship");
+  });
 
   it("fails a task that may not lack them", async (t) => {
     const job = await resolved(t, "lacks-denied", {});

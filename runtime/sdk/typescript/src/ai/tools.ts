@@ -27,6 +27,9 @@ const ADMITTED = "anthill/admitted";
 /** The members of a tool that recording replaces. */
 const MEMBERS = ["execute", "needsApproval", "toModelOutput"] as const;
 
+/** The step whose approval lets a task continue without a tool's changes. */
+const CONFIRMATION = "continue_without_changes";
+
 /** A tool's value with its changes. */
 type Envelope = { [CONTEXT]: Changes; at: number; parts?: unknown[]; value?: unknown };
 
@@ -309,12 +312,22 @@ export class Tools {
   /** Waits for the approval to continue without a write's changes, if a person may have resolved it. A draft or an older record lacks them too. */
   async #confirmLoss({ name, key }: Call): Promise<void> {
     const tool = stepNameOf(name);
-    const calls = (await this.run.latest.ledger()).filter((row) => row.tool === tool && row.state !== "denied");
+    const rows = await this.run.latest.ledger();
+    const calls = rows.filter((row) => row.tool === tool && row.state !== "denied");
     if (calls.length > 0 && !calls.some((row) => row.settled_by || row.replays || row.state === "in_doubt")) return;
     const reason = `A person has resolved \`${tool}\`, so any changes that it makes to its context or UI stream are lost. Approve to continue without them, or deny to fail the task. Neither repeats the write.`;
-    await this.task.step("continue_without_changes", () => null, { effect: "ask", args: { tool }, key, reason }).catch((error) => {
-      throw error instanceof StepError ? this.reject(`the task cannot continue without the changes of \`${tool}\` to its context: ${messageOf(error)}`) : error;
-    });
+    const why = `the task cannot continue without the changes of \`${tool}\` to its context`;
+    const denials = rows.filter((row) => row.task_id === this.run.info.task.id && row.tool === CONFIRMATION && row.state === "denied").length;
+    // Recorded denials are replayed, so only one more request reaches the current policy.
+    for (let tries = 0; tries <= denials; tries++) {
+      try {
+        return await this.task.step(CONFIRMATION, () => null, { effect: "ask", args: { tool }, key, reason }).then(() => {});
+      } catch (error) {
+        if (!(error instanceof StepError)) throw error;
+        if (!/^the (policy denies the call|call was denied)/.test(error.message)) throw this.reject(`${why}: ${messageOf(error)}`);
+      }
+    }
+    throw (this.run.closed ??= new PauseError(`${why}; add a policy rule that asks for \`${CONFIRMATION}\`, and resume the job`));
   }
 
   /** Repeats a tool's recorded changes, unless it has just made them. */

@@ -27,6 +27,8 @@ wrapped: set[Run] = set()
 _CONTEXT = "anthill/context"
 _ADMITTED = "anthill/admitted"
 _NO_EFFECT = "the call had no effect"
+_CONFIRMATION = "continue_without_changes"
+_POLICY_DENIALS = "the policy denies the call", "the call was denied"
 # How long a cancellation waits for a recorded outcome. A request that has none may be queued for much longer.
 _LATE_SECONDS_MAX = 1
 _LOST_REMEDY = (
@@ -182,18 +184,24 @@ class Tools:
             if (changed := changes.end()) or opened.changes or (has_access and step.effect != "read"):
                 opened.changes = {**(opened.changes or {}), _CONTEXT: changed, "at": time.time_ns()}
 
-    def _is_resolved(self, step: Step) -> bool:
-        """Whether a person may have resolved a call of this tool. A draft or an older record lacks changes too."""
-        calls = [row for row in self.run.attached().ledger() if row["tool"] == step.name and row["state"] != "denied"]
-        return not calls or any(row["settled_by"] or row["replays"] or row["state"] == "in_doubt" for row in calls)
-
     def _confirm_loss(self, step: Step) -> None:
         """Waits for the approval to continue without a write's changes, if a person may have resolved it."""
-        if self._is_resolved(step) and not (confirmation := _confirmation(step).run(lambda _: None)).ok:
-            why = f"the task cannot continue without the changes of `{step.name}` to its run context"
-            # The framework may catch an ordinary exception.
-            self.run.fail(f"{why}: {confirmation.text}", again=False)
-            raise LeaseLost(why)
+        rows = self.run.attached().ledger()
+        calls = [row for row in rows if row["tool"] == step.name and row["state"] != "denied"]
+        # A draft or an older record lacks changes too.
+        if calls and not any(row["settled_by"] or row["replays"] or row["state"] == "in_doubt" for row in calls):
+            return
+        why = f"the task cannot continue without the changes of `{step.name}` to its run context"
+        denial = self.run.description["task"]["id"], _CONFIRMATION, "denied"
+        # Recorded denials are replayed, so only one more request reaches the current policy.
+        for _ in range(1 + sum((row["task_id"], row["tool"], row["state"]) == denial for row in rows)):
+            if (confirmation := _confirmation(step).run(lambda _: None)).ok:
+                return
+            if not confirmation.text.startswith(_POLICY_DENIALS):
+                # The framework may catch an ordinary exception.
+                self.run.fail(f"{why}: {confirmation.text}", again=False)
+                raise LeaseLost(why)
+        self.run.pause(f"{why}; add a policy rule that asks for `{_CONFIRMATION}`, and resume the job")
 
     def _restored(self, step: Step, changes: ContextChanges, outcome: Outcome) -> Outcome:
         if not changes.has_begun and outcome.ok and outcome.text.startswith(f'{{"{_ADMITTED}":'):
@@ -244,7 +252,7 @@ def _confirmation(step: Step) -> Step:
         f"A person has resolved `{step.name}`, so any changes that it makes to its run context or graph state are "
         "lost. Approve to continue without them, or deny to fail the task. Neither repeats the write."
     )
-    return Step(step.owner, "continue_without_changes", {"tool": step.name}, "ask", step.key, reason)
+    return Step(step.owner, _CONFIRMATION, {"tool": step.name}, "ask", step.key, reason)
 
 
 def _admitted(step: Step, outcome: Outcome) -> Outcome:
