@@ -5,8 +5,10 @@ pays for them, and `_Toolset` records the tools: `execute` cannot pass on an app
 that have no `id` or that are added to a run.
 """
 
+import functools
 import hashlib
 import json
+import sys
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, nullcontext
@@ -69,7 +71,6 @@ _DEFERRALS: dict[str, type[ApprovalRequired | CallDeferred]] = {
 }
 # What a tool has emitted and enqueued is recorded next to its value, or after the text of its failure.
 _EFFECTS = "pydantic-ai/side-effects"
-_SIDE_EFFECTS = TypeAdapter(UnitSideEffects)
 _TOOL_RETURN: TypeAdapter[ToolReturn[Any]] = TypeAdapter(ToolReturn)
 
 
@@ -319,9 +320,9 @@ class _Toolset(WrapperToolset[Any]):
                         value = await self._call(name, valid, step_ctx, tool)
                 except NoEffect as error:
                     if effects:
-                        raise NoEffect(f"{error}\n{_EFFECTS} {_SIDE_EFFECTS.dump_json(effects).decode()}") from error
+                        raise NoEffect(f"{error}\n{_EFFECTS} {_side_effects().dump_json(effects).decode()}") from error
                     raise
-            return {"value": value, _EFFECTS: _SIDE_EFFECTS.dump_python(effects, mode="json")} if effects else value
+            return {"value": value, _EFFECTS: _side_effects().dump_python(effects, mode="json")} if effects else value
 
         with unit_bodies_run_here() as run_here:
             has_access = is_changeable(ctx.deps) and _takes_context(tool)
@@ -360,6 +361,16 @@ class _Toolset(WrapperToolset[Any]):
             return value
 
 
+def _side_effects() -> TypeAdapter[UnitSideEffects]:
+    """An adapter knows only the event classes that exist when it is built, so an import replaces it."""
+    return _side_effects_with(len(sys.modules))
+
+
+@functools.lru_cache(1)
+def _side_effects_with(module_count: int) -> TypeAdapter[UnitSideEffects]:
+    return TypeAdapter(UnitSideEffects)
+
+
 def _takes_context(tool: Any) -> bool:
     while hasattr(tool, "source_tool"):
         tool = tool.source_tool
@@ -372,9 +383,9 @@ def _takes_context(tool: Any) -> bool:
 def _split(outcome: Outcome) -> tuple[Outcome, UnitSideEffects | None]:
     if not outcome.ok:
         text, _, effects = outcome.text.partition(f"\n{_EFFECTS} ")
-        return replace(outcome, text=text), _SIDE_EFFECTS.validate_json(effects) if effects else None
+        return replace(outcome, text=text), _side_effects().validate_json(effects) if effects else None
     if isinstance(record := outcome.value(), dict) and _EFFECTS in record:
-        return replace(outcome, text=json.dumps(record["value"])), _SIDE_EFFECTS.validate_python(record[_EFFECTS])
+        return replace(outcome, text=json.dumps(record["value"])), _side_effects().validate_python(record[_EFFECTS])
     return outcome, None
 
 
