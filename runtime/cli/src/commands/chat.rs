@@ -111,7 +111,7 @@ fn turn_job_spec(arguments: &ChatArguments) -> Result<JobSpec, UserError> {
 }
 
 fn is_job_file(agent: &Path) -> bool {
-    !agent.is_dir()
+    agent.is_file()
         && agent
             .extension()
             .is_none_or(|ending| !ending.eq_ignore_ascii_case("md"))

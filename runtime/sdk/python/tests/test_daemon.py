@@ -14,8 +14,6 @@ from mock_world import approve, until
 
 from anthill import NoEffect, StepFailed
 
-reports_retried_failures = pytest.mark.xfail(strict=True, reason="a failure is reported after its retry has succeeded")
-
 
 @pytest.fixture
 def anthill_config(anthill_config, world):
@@ -62,7 +60,6 @@ def test_a_fork_does_not_retry_a_failed_write_that_it_inherited(client, run):
     assert len(client._get(f"/effects?job_id={fork}")["rows"]) == 1
 
 
-@reports_retried_failures
 def test_a_row_is_complete_once_its_write_has_been_retried(client, run, tmp_path):
     (file := tmp_path / "rows.csv").write_text("to\nann\n")
     mail = failing_once(tries := [])
@@ -74,7 +71,6 @@ def test_a_row_is_complete_once_its_write_has_been_retried(client, run, tmp_path
     assert (client.table(job), tries) == (b"to,output,status,error\nann,sent,succeeded,\n", ["ann"] * 2)
 
 
-@reports_retried_failures
 @pytest.mark.parametrize("others", [[], ["bo"]], ids=["alone", "after_another_failure"])
 def test_a_job_reports_only_the_failures_that_no_retry_has_replaced(others, client, run):
     mail = failing_once([])
@@ -164,7 +160,6 @@ def test_a_replaced_model_gets_only_the_settings_of_its_protocol(protocol, dropp
     assert set(re.findall(r"does not accept `(\w+)`", anthill("job", "show", job))) == dropped
 
 
-@pytest.mark.xfail(strict=True, reason="`chat` reads the name of a role as a job file")
 def test_chat_finds_a_workers_role(client, run):
     def handler(task, message) -> str:
         return message.upper()

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::JobState;
+use crate::digest::Digest;
 use crate::id::TaskId;
 use crate::job::call::CallState;
 use crate::job::event::JobEvent;
@@ -27,6 +28,28 @@ struct ToolFailures {
     calls: u64,
     /// The number of failed calls and the first error message, by task position.
     by_task: BTreeMap<usize, (u64, String)>,
+    /// The request and error message of each failed call, by task position.
+    #[serde(default)]
+    requests: BTreeMap<usize, Vec<(Digest, String)>>,
+}
+
+impl ToolFailures {
+    /// Removes a task's failures of a request that has now succeeded.
+    fn forget_retried(&mut self, request: Digest, position: usize) {
+        let (Some(failed), Some((calls, first_message))) = (self.requests.get_mut(&position), self.by_task.get_mut(&position)) else {
+            return;
+        };
+        let retried = failed.extract_if(.., |(failed, _)| *failed == request).count() as u64;
+        let retried = retried.min(*calls);
+        *calls -= retried;
+        self.calls -= retried;
+        if *calls == 0 {
+            self.by_task.remove(&position);
+            self.requests.remove(&position);
+        } else if let Some((_, message)) = failed.first() {
+            first_message.clone_from(message);
+        }
+    }
 }
 
 impl FailureIndex {
@@ -58,6 +81,7 @@ impl FailureIndex {
                 self.redone_at.insert(*position, job.calls.entries().len());
                 self.tools.retain(|_, failures| {
                     failures.calls -= failures.by_task.remove(position).map_or(0, |(calls, _)| calls);
+                    failures.requests.remove(position);
                     failures.calls > 0
                 });
             }
@@ -66,53 +90,24 @@ impl FailureIndex {
     }
 
     fn record_step(&mut self, job: &JobState, step: &StepRecord, position: usize) {
-        let StepKind::Tool { tool, ok, .. } = &step.kind else {
+        let StepKind::Tool { call_id, tool, ok } = &step.kind else {
             return;
         };
-        if *ok {
-            self.forget_retried(job, tool, step, position);
-        } else if let Some(message) = counted_failure(job, step) {
+        if let Some(failures) = self.tools.get_mut(tool).filter(|_| *ok) {
+            return failures.forget_retried(step.request, position);
+        }
+        let Some(message) = step.details.as_ref().and_then(|details| details.failure.as_ref()) else {
+            return;
+        };
+        let is_decided = job.calls.get(*call_id).is_some_and(|call| {
+            call.state == CallState::Denied && (call.rule.is_some() || call.settled_by.is_some())
+        });
+        // A denied call is not a failure, except in a table job, where it leaves the row incomplete.
+        if !is_decided || job.table().is_some() {
             let failures = self.tools.entry(tool.clone()).or_default();
             failures.calls += 1;
-            failures
-                .by_task
-                .entry(position)
-                .or_insert_with(|| (0, message.clone()))
-                .0 += 1;
-        }
-    }
-
-    /// Removes the failures of a call whose retry, `step`, has succeeded.
-    fn forget_retried(&mut self, job: &JobState, tool: &str, step: &StepRecord, position: usize) {
-        let Some(failures) = self.tools.get_mut(tool) else {
-            return;
-        };
-        let Some((calls, first_message)) = failures.by_task.get_mut(&position) else {
-            return;
-        };
-        let steps = job.tasks[position].current_steps().iter().rev();
-        let mut succeeded = BTreeSet::new();
-        let mut retried = 0;
-        for earlier in steps.filter(|earlier| earlier.seq < step.seq) {
-            match (&earlier.kind, counted_failure(job, earlier)) {
-                (StepKind::Tool { ok: true, .. }, _) => drop(succeeded.insert(earlier.request)),
-                (StepKind::Tool { tool: name, .. }, Some(message))
-                    if name == tool && !succeeded.contains(&earlier.request) =>
-                {
-                    if earlier.request == step.request {
-                        retried += 1;
-                    } else {
-                        first_message.clone_from(message);
-                    }
-                }
-                _ => {}
-            }
-        }
-        let retried = u64::min(retried, *calls);
-        *calls -= retried;
-        failures.calls -= retried;
-        if *calls == 0 {
-            failures.by_task.remove(&position);
+            failures.by_task.entry(position).or_insert_with(|| (0, message.clone())).0 += 1;
+            failures.requests.entry(position).or_default().push((step.request, message.clone()));
         }
     }
 
@@ -162,19 +157,6 @@ impl FailureIndex {
         }
         (!failure.is_empty()).then(|| Box::new(failure))
     }
-}
-
-/// Returns the error of a failed tool call. A denied call is not a failure, except in a table job, where it leaves the
-/// row incomplete.
-fn counted_failure<'a>(job: &JobState, step: &'a StepRecord) -> Option<&'a String> {
-    let StepKind::Tool { call_id, .. } = step.kind else {
-        return None;
-    };
-    let message = step.details.as_ref()?.failure.as_ref()?;
-    let is_decided = job.calls.get(call_id).is_some_and(|call| {
-        call.state == CallState::Denied && (call.rule.is_some() || call.settled_by.is_some())
-    });
-    (!is_decided || job.table().is_some()).then_some(message)
 }
 
 impl JobState {
