@@ -30,7 +30,7 @@ mod report;
 
 pub use listener::Listener;
 pub(crate) use listener::{NOT_UTF8, parse_endpoint_call, run_filter};
-pub(crate) use report::{LOAD_SESSION, REPORTED_KEY, RESTORE_REQUEST, SAVE_SESSION, StepReport};
+pub(crate) use report::{REPORTED_KEY, RESTORE_REQUEST, StepReport};
 
 /// Maximum number of queued requests. One extra request is accepted if an unfinished exclusive step needs it to proceed. One
 /// `fail` request is always accepted.

@@ -11,12 +11,6 @@ use super::{InboxPayload, ResponseSlot, TaskInbox};
 /// The key of a step that records one of an agent's own tool calls, or a checkpoint.
 pub(crate) const REPORTED_KEY: &str = "reported";
 
-/// The name of the step that saves an agent's session and files.
-pub(crate) const SAVE_SESSION: &str = "save_session";
-
-/// The name of the step that records why a session was not loaded.
-pub(crate) const LOAD_SESSION: &str = "load_session";
-
 /// The failure message with which a coding agent asks to be restored. It does not count as a crash.
 pub(crate) const RESTORE_REQUEST: &str = "restore the session";
 

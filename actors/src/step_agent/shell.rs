@@ -10,6 +10,7 @@ use std::sync::Arc;
 use anthill_contracts::id::StepId;
 use anthill_contracts::job::blocker::Blocker;
 use anthill_contracts::job::budget::{Amount, Dimension};
+use anthill_contracts::job::coding_agent::{LOAD_SESSION, SAVE_SESSION};
 use anthill_contracts::job::conversation::CONVERSATION_TOOLS;
 use anthill_contracts::job::failures::FailureSummary;
 use anthill_contracts::job::step::{CallDetails, StepKind, StepPhase, StepRecord};
@@ -28,7 +29,6 @@ use super::state::{AgentMessage, AgentStage, AgentState, json_blob};
 use super::{AgentAnswer, AgentArguments, ComposeResult, PreparedWork};
 use crate::agent::{AgentCommand, AgentEvent, AgentFailure, AgentKind, AgentReport, Reservation};
 use crate::answer::text_calls;
-use crate::inbox::{LOAD_SESSION, SAVE_SESSION};
 use crate::program_loop::PROGRAM_STEP_PREFIX;
 use crate::step_loop::{
     CompletedStep, LoopAction, LoopInput, NextAction, ReplyEnding, StepAction, StepExchange,

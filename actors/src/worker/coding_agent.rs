@@ -18,20 +18,22 @@ use anthill_contracts::job::coding_agent::{LOGIN_RULE, LOGIN_TOOL, login_variabl
 use anthill_contracts::job::protocol::{AskReply, Begin, ProgramMessage, ProtocolLine, RuntimeMessage};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::tool_names::DEFAULTS;
+use anthill_contracts::job::wait::SUBTASK_HEADING;
 use anthill_contracts::ports::model::Message;
 use anthill_contracts::ports::policy::CallFacts;
 use anthill_contracts::ports::program::{OutputFilter, Program};
 use anthill_contracts::ports::tool::{EffectClass, ToolSpec};
 use anthill_contracts::ports::workspace::{ProgramSite, SITE_HOME};
+use serde_json::{Map, Value};
 
 use self::connection::Connection;
 use self::session::{History, RoundEvents, SessionStore};
 use self::setup::AgentSetup;
-use self::tool_calls::TrackedCall;
+use self::tracked_call::TrackedCall;
 use super::program::{environment_variables, program_failure};
 use super::{WorkerBehavior, WorkerTask};
 use crate::inbox::{Listener, ResponseSlot, TaskInbox};
-use crate::prompts::WorkOrder;
+use crate::prompts::{WorkOrder, prompt_tokens_max};
 use crate::step_agent::{AgentPorts, Behavior as _, POST_ARTIFACT, PreparedWork, StartedProgram};
 use crate::workspace::run_blocking;
 
@@ -42,6 +44,7 @@ mod model_calls;
 mod session;
 mod setup;
 mod tool_calls;
+mod tracked_call;
 
 /// The directory of an agent's home in which it works if the job has no workspace.
 const SCRATCH_DIR: &str = "work";
@@ -84,6 +87,14 @@ struct RunState {
     awaited: Vec<String>,
     /// The text of that reply, which approvers see as the reason for its calls.
     reason: String,
+    /// The commands that replies have requested and the agent has not reported yet, by call ID.
+    commands: BTreeMap<String, String>,
+    /// The commands in the latest reply that the agent will not report.
+    unreported: Vec<String>,
+    /// What a restored agent would have to do again.
+    unsaved: UnsavedWork,
+    /// The arguments of the delegations in progress that only a checkpoint remembers.
+    delegations: Vec<Map<String, Value>>,
     /// The recorded replies that followed the restored session, which are served again in order.
     replies: VecDeque<AskReply>,
     /// The recorded results that followed it, by the digest of their request.
@@ -96,6 +107,13 @@ struct RunState {
     has_error: bool,
     /// Whether this process has received a new model reply.
     has_progressed: bool,
+}
+
+/// The calls of an agent's own tools since its last checkpoint.
+#[derive(Default)]
+struct UnsavedWork {
+    in_latest_reply: bool,
+    in_earlier_rounds: bool,
 }
 
 /// The material for an agent's first prompt.
@@ -130,11 +148,9 @@ pub(super) async fn start(
     let task = behavior.task.clone();
     let workspace = behavior.workspace();
     let has_workspace = workspace.is_some();
-    let setup = AgentSetup::new(
-        program,
-        &task.spec.model,
-        has_own_login(ports, &task, &order, program)?,
-    );
+    let has_own_login = has_own_login(ports, &task, &order, program)?;
+    let window = prompt_tokens_max(&*ports.models, &task.spec.model, task.spec.work.answer_tokens_max);
+    let setup = AgentSetup::new(program, &task.spec.model, window, has_own_login);
     let history = History::load(ports, behavior).await?;
     let mut home = history.store.files.clone();
     home.extend(setup.home_files());
@@ -254,6 +270,14 @@ fn offered_tools(order: &WorkOrder, has_own_files: bool) -> Vec<ToolSpec> {
 
 /// Renders a model's first request for the task as one prompt.
 fn assignment(mut order: WorkOrder, has_workspace: bool) -> Result<String, AgentFailure> {
+    let is_turn = order.conversation.is_some();
+    if order
+        .instructions
+        .as_ref()
+        .is_some_and(|text| text.starts_with(SUBTASK_HEADING))
+    {
+        order.goal.insert_str(0, "The goal of the whole team: ");
+    }
     order.tools.clear();
     order.context_tokens_max = u32::MAX;
     order.accepts_lessons = false;
@@ -269,8 +293,11 @@ fn assignment(mut order: WorkOrder, has_workspace: bool) -> Result<String, Agent
     } else {
         "Files that you write are discarded when you finish."
     };
-    let ending =
-        format!("{files} Your last message is the result of the task. Nobody answers questions before then.");
+    let ending = if is_turn {
+        format!("{files} Your last message is your reply to the user.")
+    } else {
+        format!("{files} Your last message is the result of the task. Nobody answers questions before then.")
+    };
     let parts = [request.system].into_iter().chain(messages).chain([ending]);
     Ok(parts
         .filter(|part| !part.is_empty())

@@ -198,6 +198,7 @@ pub fn read_with_tools(
         invalid_functions: BTreeMap::new(),
         skills: BTreeMap::new(),
         orchestrators: BTreeMap::new(),
+        primary_agents: BTreeSet::new(),
     };
     reader.read_programs();
     reader.read_contracts();
@@ -240,6 +241,8 @@ struct BundleReader<'a> {
     skills: BTreeMap<String, String>,
     /// The roles that list a tool for subagents but no `delegates`, with their rules for subagents.
     orchestrators: BTreeMap<String, Vec<(String, bool)>>,
+    /// The agents whose files say that they are no subagents.
+    primary_agents: BTreeSet<String>,
 }
 
 impl<'a> BundleReader<'a> {

@@ -334,7 +334,7 @@ fn team_job(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
     let bundle = roles.bundle();
     if !bundle.plans.contains_key(bundle.default_plan(0)) {
         let message = format!(
-            "`{shown}` has no single lead: exactly one role must list others in `anthill: {{delegates: [..]}}` without being listed itself; `anthill bundle check {shown}` lists ignored keys and files"
+            "`{shown}` has no single lead: exactly one role must list others in `anthill: {{delegates: [..]}}` without being listed itself, or a job file must choose one with `shape`; `anthill bundle check {shown}` lists ignored keys and files"
         );
         return Err(UserError::new(&codes::USAGE, message));
     }

@@ -79,7 +79,7 @@ def guide(world: World) -> None:
             members.wait()
 
     world.provider.on_request = meet
-    script = GUIDE[0].split("\n", 1)[1].replace("anthropic/claude-sonnet-4-5", "mock/m")
+    script = GUIDE[0].split("\n", 1)[1].replace("anthropic/claude-sonnet-5-5", "mock/m")
     if world.agent == "toy":
         script = script.replace("agent: $agent", f"agent: {world.command()}")
     # The guide's folder has only roles. The toy agent needs its program too.
@@ -96,7 +96,7 @@ def guide(world: World) -> None:
 def clis(world: World) -> None:
     world.serve()
     key = world.shell("anthill key create cli --role developer 2>/dev/null").strip()
-    script = GUIDE[1].replace("anthropic/claude-sonnet-4-5", "mock/m")
+    script = GUIDE[1].replace("anthropic/claude-sonnet-5-5", "mock/m")
     variables = f"export HOME=$PWD ANTHILL_URL={world.url} ANTHILL_KEY={key}\n"
     for command in script.split("\n\n"):
         assert "Done." in world.shell(variables + command)
@@ -204,17 +204,56 @@ def forgetful(world: World) -> None:
     assert "halfway" in world.provider.requests[-1]
 
 
-def delegation(world: World) -> None:
-    world.role(own="delegates: [member]")
+def repeated_denial(world: World) -> None:
+    world.role(flags="--unasked")
+    world.rule("bash", "deny", 'args.command.contains("cart.py")')
+    world.provider.scripts = {"GOAL": [Round(["cat cart.py"], unless="NEVER")] * 4}
+    shown = world.run(code=None)
+    assert world.agent == "claude" or "keeps repeating a denied call" in shown
+    assert not any("FREE" in request for request in world.provider.requests)
+
+
+def delegating_role(world: World, flags: str = "") -> Call:
+    world.role(own="delegates: [member]", flags=flags)
     program = "[sh, -c, 'cd $ANTHILL_WORKSPACE; cat >> log.txt; echo Written.']"
     member = f"---\ndescription: Writes.\nanthill: {{run: {{program: {program}, speaks: text}}}}\n---"
     world.write("team/roles/member.md", member)
-    call = Round([("delegate", {"role": "member", "task": "two"})])
+    return ("delegate", {"role": "member", "task": "two"})
+
+
+def delegation(world: World) -> None:
+    call = Round([delegating_role(world)])
     world.provider.scripts = {"GOAL": [*append("one"), call, *append("three")]}
     world.run()
     assert world.added() == ["one", "two", "three"]
     assert len(world.provider.requests) == 4
     assert "Written." in world.provider.requests[-1]
+
+
+def edit_with_delegation(world: World) -> None:
+    call = delegating_role(world)
+    again = Round([call], after="Nothing was delegated")
+    world.provider.scripts = {"GOAL": [Round(["echo one >> log.txt", call]), again]}
+    world.run()
+    assert world.added() == ["one", "two"]
+
+
+def unsaved_delegation(world: World) -> None:
+    call = Round([delegating_role(world, "--forgetful")], unless="Written.")
+    first = Round(["echo one >> log.txt"], unless="Written.")
+    world.provider.scripts = {"GOAL": [first, call, *append("three")]}
+    world.run()
+    assert world.added() == ["one", "two", "three"]
+
+
+def rejected_program(world: World) -> None:
+    program = "[sh, -c, 'echo one >> $ANTHILL_WORKSPACE/log.txt; date +%N']"
+    keys = (
+        f"run: {{program: {program}, speaks: text}}, checks: [{{program: ['false']}}]"
+    )
+    world.write("team/roles/coder.md", f"---\nanthill: {{{keys}}}\n---")
+    world.run(code=None)
+    assert world.added() == ["one"]
 
 
 def programs(world: World) -> None:
@@ -325,11 +364,13 @@ def kill(world: World, seed: int) -> None:
 Scenario = Callable[[World], None]
 SHARED: list[Scenario] = [guide, transcript, secrets, rejection, approvals, withheld]
 SHARED += [writes, delegation, budget, refusal, cancel, chat]
+SHARED += [edit_with_delegation, repeated_denial]
 OWN: dict[str, list[Scenario]] = {
     "toy": [unasked, lazy, forgetful, login, programs, missing],
     "claude": [clis],
     "codex": [],
 }
+OWN["toy"] += [unsaved_delegation, rejected_program]
 # The protocol of the provider behind the endpoint.
 NATIVE = {"toy": "openai", "claude": "anthropic", "codex": "responses"}
 

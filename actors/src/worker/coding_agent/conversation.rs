@@ -7,8 +7,10 @@ use agent_client_protocol_schema::{
     SetSessionModeRequest, StopReason,
 };
 use anthill_contracts::job::artifact::Violation;
+use anthill_contracts::job::coding_agent::LOAD_SESSION;
 use anthill_contracts::job::prompts::TaskWarning;
 use anthill_contracts::job::protocol::{EarlierEffect, ProgramMessage, RuntimeMessage};
+use anthill_contracts::job::wait::DELEGATE;
 use anthill_contracts::ports::program::ENDPOINT_ORIGIN;
 use anthill_contracts::ports::tool::ToolOutput;
 use serde_json::{Map, Value, json};
@@ -16,7 +18,7 @@ use serde_json::{Map, Value, json};
 use super::mcp::{MCP_PATH, SERVER_NAME};
 use super::session::Checkpoint;
 use super::{AgentRun, Interruption, Opening};
-use crate::inbox::{LOAD_SESSION, REPORTED_KEY, StepReport};
+use crate::inbox::{REPORTED_KEY, StepReport};
 use crate::prompts::describe_effects;
 use crate::worker::program::current_round;
 
@@ -25,6 +27,9 @@ const CONTINUE: &str = "Your session was paused and has been restored, with the 
 
 const START_OVER: &str = "An earlier session has worked on this task and was interrupted. Its changes to the files are \
     still there. Check what is done, and finish the rest.";
+
+/// The number of denials of the same call, each of which restarts the agent, at which its task fails.
+const DENIALS_MAX: usize = 3;
 
 fn rejection_prompt(violations: &[Violation]) -> String {
     let reasons: Vec<&str> = violations
@@ -66,12 +71,27 @@ impl AgentRun {
             mut events,
             ..
         } = opening;
+        let is_repeated =
+            |note: &&String| events.denials.iter().filter(|other| other == note).count() >= DENIALS_MAX;
+        if let Some(note) = events.denials.iter().find(is_repeated) {
+            return Err(Interruption::Failed(format!(
+                "its agent keeps repeating a denied call. {note}"
+            )));
+        }
         let capabilities = self.initialize().await?;
         let mut parts = Vec::new();
         let loaded = match &saved {
             Some(saved) => Some(self.load_session(saved, &capabilities).await),
             None => None,
         };
+        let delegations = current.iter().flat_map(|saved| &saved.delegations);
+        let mut unfinished: Vec<_> = delegations
+            .map(|args| (DELEGATE.to_owned(), args.clone()))
+            .collect();
+        if let Some(Err(_)) = loaded {
+            unfinished.append(&mut events.unfinished);
+        }
+        let results = self.finish_calls(unfinished).await?;
         let session = if let Some(Ok(session)) = loaded {
             events.writes.drain(..events.saved_writes);
             parts.push(continuation);
@@ -79,22 +99,32 @@ impl AgentRun {
         } else {
             parts.push(assignment);
             if let Some(Err(reason)) = loaded {
-                events
-                    .writes
-                    .extend(self.start_over(reason, &events.unfinished).await?);
+                self.report_lost_session(reason).await?;
                 parts.push(START_OVER.to_owned());
             }
             parts.extend((continuation != CONTINUE).then_some(continuation));
             let request = NewSessionRequest::new(&self.directory).mcp_servers(mcp_servers(&capabilities));
-            let response: NewSessionResponse = self.request(METHODS.session_new, request).await?;
-            response.session_id
+            let request = request.meta(self.setup.session_options());
+            self.request::<NewSessionResponse>(METHODS.session_new, request)
+                .await?
+                .session_id
         };
         let can_load = capabilities.load_session || capabilities.session_capabilities.resume.is_some();
         self.state().session = Some((session.clone(), can_load));
         self.configure(&session).await?;
-        parts.extend(describe_effects(&events.writes));
+        let stopped = current.iter().flat_map(|saved| &saved.commands);
+        parts.extend(
+            stopped.map(|command| format!("This command was stopped before it ended: {command:.500}")),
+        );
+        events.writes.retain(|known| {
+            !results
+                .iter()
+                .any(|result| (&result.name, &result.args) == (&known.name, &known.args))
+        });
+        parts.extend(describe_effects(&[events.writes, results].concat()));
         parts.extend(events.denials);
         parts.retain(|part| !part.is_empty());
+        parts.dedup();
         let mut prompt = parts.join("\n\n");
         loop {
             prompt = self.run_turn(&session, prompt).await?;
@@ -145,15 +175,24 @@ impl AgentRun {
     ) -> Result<SessionId, String> {
         let id = saved.session_id.clone()?;
         let servers = mcp_servers(capabilities);
+        let options = self.setup.session_options();
         let (method, request) = if capabilities.session_capabilities.resume.is_some() {
             (
                 METHODS.session_resume,
-                json!(ResumeSessionRequest::new(id.clone(), &self.directory).mcp_servers(servers)),
+                json!(
+                    ResumeSessionRequest::new(id.clone(), &self.directory)
+                        .mcp_servers(servers)
+                        .meta(options)
+                ),
             )
         } else {
             (
                 METHODS.session_load,
-                json!(LoadSessionRequest::new(id.clone(), &self.directory).mcp_servers(servers)),
+                json!(
+                    LoadSessionRequest::new(id.clone(), &self.directory)
+                        .mcp_servers(servers)
+                        .meta(options)
+                ),
             )
         };
         let loaded = self.connection.request::<Value>(method, request).await;
@@ -161,29 +200,30 @@ impl AgentRun {
         Ok(id)
     }
 
-    /// Records that the session is lost, and makes the approved writes that only it would have requested again.
-    async fn start_over(
-        &self,
-        reason: String,
-        unfinished: &[(String, Map<String, Value>)],
-    ) -> Result<Vec<EarlierEffect>, Interruption> {
+    async fn report_lost_session(&self, reason: String) -> Result<(), Interruption> {
         self.state().replies.clear();
         let report = StepReport {
             output: ToolOutput::failure(&reason),
             session: None,
             warning: Some(TaskWarning::SessionLost(reason)),
         };
-        self.report(LOAD_SESSION, REPORTED_KEY, Map::new(), report)
-            .await?;
+        self.report(LOAD_SESSION, REPORTED_KEY, Map::new(), report).await
+    }
+
+    /// Completes calls that the agent has made but will not request again, and returns their results.
+    async fn finish_calls(
+        &self,
+        calls: Vec<(String, Map<String, Value>)>,
+    ) -> Result<Vec<EarlierEffect>, Interruption> {
         let mut effects = Vec::new();
-        for (name, args) in unfinished {
-            if let (true, result) = self.call_tool(name.clone(), args.clone()).await? {
-                effects.push(EarlierEffect {
-                    name: name.clone(),
-                    args: args.clone().into(),
-                    result,
-                });
-            }
+        for (name, args) in calls {
+            let (ok, text) = self.call_tool(name.clone(), args.clone()).await?;
+            let result = if ok { text } else { format!("[failed] {text}") };
+            effects.push(EarlierEffect {
+                name,
+                args: args.into(),
+                result,
+            });
         }
         Ok(effects)
     }
@@ -215,6 +255,7 @@ impl AgentRun {
             state.message.clear();
             state.calls.clear();
             state.awaited.clear();
+            state.unsaved.in_latest_reply = false;
             state.last_call = None;
         }
         let request = PromptRequest::new(session.clone(), vec![prompt.into()]);

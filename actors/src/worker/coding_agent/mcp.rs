@@ -18,6 +18,9 @@ const MCP_VERSION: &str = "2025-06-18";
 /// The key of all of an agent's tool calls. With a key, a call's ID does not depend on the number of steps before it.
 const CALL_KEY: &str = "agent";
 
+const DELEGATE_ALONE: &str = "Nothing was delegated, because a subtask must start from your finished changes. Call `delegate` \
+    again in a response that has no calls of your file or shell tools.";
+
 impl AgentRun {
     pub(super) async fn serve_mcp(&self, body: &[u8]) -> Result<EndpointResponse, Interruption> {
         // A request without a body asks for a stream of server messages.
@@ -82,6 +85,14 @@ impl AgentRun {
         };
         let result = match self.recorded_result(&crate::step_agent::recorded_tool_call(call.clone())) {
             Some(result) => result,
+            None if call.name == DELEGATE => {
+                if !self.prepare_delegation(&call.args).await? {
+                    return Ok((false, DELEGATE_ALONE.to_owned()));
+                }
+                let result = self.send(&ProgramMessage::Tool(call.clone())).await?;
+                self.state().delegations.retain(|args| *args != call.args);
+                result
+            }
             None => self.send(&ProgramMessage::Tool(call)).await?,
         };
         match result {

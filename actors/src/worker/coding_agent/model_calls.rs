@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::protocol::{AskReply, AskRequest};
-use anthill_contracts::ports::model::{DeltaSink, ModelApi};
+use anthill_contracts::ports::model::{DeltaSink, ModelApi, estimate_tokens};
 use anthill_contracts::ports::program::{EndpointResponse, ModelEndpoint};
 use anthill_endpoint::json::Object;
 use anthill_endpoint::{ClientCall, LiveEvents};
@@ -35,6 +35,11 @@ impl AgentRun {
                 });
             }
             match parse_endpoint_call(path, betas, body, run.ports.clock.now()) {
+                // Many providers cannot count, and the agent needs only an estimate.
+                Ok(call) if call.request.api == ModelApi::TokenCount => {
+                    let count = serde_json::json!({ "input_tokens": estimate_tokens(body.len()) });
+                    Box::pin(std::future::ready(EndpointResponse::Json(200, count.to_string())))
+                }
                 Ok(call) => Box::pin(async move {
                     let (events, deltas) = LiveEvents::new();
                     let responder = call.responder();
@@ -74,11 +79,11 @@ impl AgentRun {
         deltas: DeltaSink,
     ) -> Result<Result<AskReply, UserError>, Interruption> {
         let request = &call.request;
-        let has_tools =
-            request.api != ModelApi::TokenCount && !Object::parse(&request.fields).list("tools").is_empty();
+        let has_tools = !Object::parse(&request.fields).list("tools").is_empty();
         let awaited = self.state().awaited.clone();
         let has_result = |id: &String| request.items.iter().any(|item| item.contains(id.as_str()));
-        let is_main = has_tools && awaited.iter().all(has_result);
+        // A subagent calls while its parent's tool call is open. A compacted conversation lacks the results.
+        let is_main = has_tools && (awaited.iter().all(has_result) || !self.state().has_open_call());
         self.decide_unasked_calls().await?;
         if is_main && !awaited.is_empty() {
             self.conclude_round(&awaited).await?;
@@ -115,6 +120,9 @@ impl AgentRun {
             state.awaited = reply.calls.iter().map(|call| call.id.clone()).collect();
             state.reason.clone_from(&reply.text);
             state.denial = None;
+            state.expect_calls(&reply.calls);
+            let is_offered = |name: &str| self.offered.iter().any(|tool| name.ends_with(&tool.name));
+            state.unsaved.in_latest_reply = reply.calls.iter().any(|call| !is_offered(&call.name));
         }
         if has_tools || state.last_call.is_none() {
             state.last_call = Some(outcome.map(drop));

@@ -11,8 +11,10 @@ use std::time::Duration;
 use agent_client_protocol_schema::SessionId;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::AgentFailure;
+use anthill_contracts::job::coding_agent::SAVE_SESSION;
 use anthill_contracts::job::protocol::{AskReply, EarlierEffect, RuntimeMessage};
 use anthill_contracts::job::step::{StepKind, StepRecord};
+use anthill_contracts::job::wait::DELEGATE;
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
 use anthill_contracts::ports::workspace::{HomeFiles, WorkspaceCallOutcome};
 use base64::Engine as _;
@@ -21,9 +23,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::model_calls::MAIN_CONVERSATION;
-use super::tool_calls::{UNASKED_KEY, abridge, denial_note};
+use super::tool_calls::{UNASKED_KEY, denial_note};
+use super::tracked_call::abridge;
 use super::{AgentRun, Interruption};
-use crate::inbox::{REPORTED_KEY, SAVE_SESSION, StepReport};
+use crate::inbox::{REPORTED_KEY, StepReport};
 use crate::program_loop::{PROGRAM_STEP_PREFIX, ReplayLog, StoredReply};
 use crate::step_agent::{AgentPorts, Behavior as _};
 use crate::worker::program::{current_round, result_message};
@@ -45,6 +48,12 @@ pub(super) struct Checkpoint {
     pub(super) session_id: Result<SessionId, String>,
     /// The agent's final message, if its turn had ended.
     pub(super) answer: Option<String>,
+    /// The commands that were still running.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) commands: Vec<String>,
+    /// The arguments of delegations that the restored agent will not request again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) delegations: Vec<Map<String, Value>>,
     /// The changes to its session files since the previous checkpoint. `None` removes a file.
     files: BTreeMap<String, Option<FileDelta>>,
 }
@@ -185,9 +194,11 @@ impl History {
                             .extend((!has_answered).then(|| AskReply::from(&*reply)));
                     }
                 }
-                StepKind::Tool { call_id, .. } if !is_checkpoint(step) => {
+                StepKind::Tool {
+                    call_id, ref tool, ..
+                } if !is_checkpoint(step) => {
                     history.log.retired.insert(call_id);
-                    let is_write = task.writes.contains_key(&call_id);
+                    let is_write = task.writes.contains_key(&call_id) || tool == DELEGATE;
                     if is_write || is_unsaved {
                         let call = load_json(ports, step.request).await?;
                         let output = load_json(ports, step.answer).await?;
@@ -281,7 +292,11 @@ impl AgentRun {
         store.misses = if is_complete { 0 } else { store.misses + 1 };
         // The agent's reports of its calls may have arrived after its request.
         self.decide_unasked_calls().await?;
-        self.state().forget_ended_calls();
+        {
+            let mut state = self.state();
+            state.forget_ended_calls();
+            state.unsaved.in_earlier_rounds |= std::mem::take(&mut state.unsaved.in_latest_reply);
+        }
         // A checkpoint must not separate recorded replies from the point at which they apply.
         if is_complete && !is_replaying {
             self.save(&mut store, files, None).await?;
@@ -289,10 +304,39 @@ impl AgentRun {
         Ok(())
     }
 
+    /// Makes sure that a delegation starts from the agent's current files, and that no call of the agent's own runs again on
+    /// top of the subtask's changes. Returns `false` if the agent must first finish its tool round.
+    pub(super) async fn prepare_delegation(&self, args: &Map<String, Value>) -> Result<bool, Interruption> {
+        let mut store = self.store.lock().await;
+        let shares_files = self.ports.workspace.is_some();
+        let has_own_login = self.setup.has_own_login;
+        {
+            let mut state = self.state();
+            // Without a session, this continues a delegation that a checkpoint remembers.
+            let Some((_, can_load)) = state.session else {
+                return Ok(true);
+            };
+            if can_load && !has_own_login && !(shares_files && state.unsaved.in_earlier_rounds) {
+                return Ok(!(shares_files && state.unsaved.in_latest_reply));
+            }
+            state.delegations.push(args.clone());
+            state.replies.clear();
+        }
+        self.decide_unasked_calls().await?;
+        let files = if has_own_login {
+            tokio::time::sleep(QUIET_TIME * 5).await;
+            self.read_session().await
+        } else {
+            Err("its session was not saved before it delegated".to_owned())
+        };
+        self.save(&mut store, files, None).await.map(|()| true)
+    }
+
     /// Saves the end of a turn, with the agent's final message.
     pub(super) async fn conclude_turn(&self, answer: String) -> Result<(), Interruption> {
         let mut store = self.store.lock().await;
         self.decide_unasked_calls().await?;
+        self.report_open_calls().await?;
         self.state().replies.clear();
         let files = self.read_session().await;
         self.save(&mut store, files, Some(answer)).await
@@ -341,6 +385,8 @@ impl AgentRun {
             Err(problem) => return Err(Interruption::Failed(problem)),
         };
         let session = self.state().session.clone().map(|(id, _)| id);
+        let commands = self.state().running_commands();
+        let delegations = self.state().delegations.clone();
         let mut checkpoint = Checkpoint {
             round: current_round(&self.task),
             session_id: files
@@ -348,6 +394,8 @@ impl AgentRun {
                 .map_err(String::clone)
                 .and_then(|_| session.ok_or_else(String::new)),
             answer,
+            commands,
+            delegations,
             files: files
                 .as_ref()
                 .map(|files| deltas(&store.files, files))
@@ -371,6 +419,7 @@ impl AgentRun {
         self.report(SAVE_SESSION, REPORTED_KEY, Map::new(), report)
             .await?;
         self.state().results.clear();
+        self.state().unsaved.in_earlier_rounds = false;
         if let Ok(files) = files {
             store.files = files;
         }

@@ -1,5 +1,6 @@
 //! The settings that point known agents at the task's endpoint, and let them run unattended inside anthill's sandbox.
 
+use agent_client_protocol_schema::Meta;
 use anthill_contracts::id::ModelName;
 use anthill_contracts::job::coding_agent::{CLAUDE, CODEX, KnownAgent};
 use anthill_contracts::ports::program::{ENDPOINT_ORIGIN, OWN_LOGIN_VARIABLE, Program, ProgramEnv};
@@ -11,9 +12,16 @@ use super::mcp::{MCP_PATH, SERVER_NAME};
 /// protocols lack.
 const CLAUDE_STAND_IN: &str = "claude-sonnet-4-5";
 
-/// Claude Code asks before each command and edit. Its web search would run at the provider.
+/// Claude Code asks before each command and edit.
 const CLAUDE_SETTINGS: &str = r#"{"permissions": {"defaultMode": "default", "ask": ["Bash", "Edit", "Write", "NotebookEdit"],
-"allow": ["mcp__anthill"], "deny": ["WebSearch", "AskUserQuestion", "EnterPlanMode"]}}"#;
+"allow": ["mcp__anthill"]}}"#;
+
+/// The tools that Claude Code keeps. Its subagents and schedules could not be restored, and its web search would run at
+/// the provider.
+const CLAUDE_TOOLS: &str = "Bash Edit Glob Grep NotebookEdit Read Skill TaskCreate TaskGet TaskList TaskUpdate TodoWrite WebFetch Write";
+
+/// The prompt size at which Codex compacts its context, if the model's window is unknown.
+const PROMPT_TOKENS_DEFAULT: u32 = 100_000;
 
 /// The long timeouts let a call wait for the gate or for a subtask. Background tasks would change files between tool rounds.
 const CLAUDE_VARIABLES: [(&str, &str); 7] = [
@@ -45,15 +53,23 @@ pub(super) struct AgentSetup {
     known: Option<KnownAgent>,
     /// The name of the task's model at its provider.
     model: String,
+    /// The largest prompt that fits that model.
+    prompt_tokens_max: u32,
     /// Whether the agent calls a provider itself.
     pub(super) has_own_login: bool,
 }
 
 impl AgentSetup {
-    pub(super) fn new(program: &Program, model: &ModelName, has_own_login: bool) -> Self {
+    pub(super) fn new(
+        program: &Program,
+        model: &ModelName,
+        prompt_tokens_max: Option<u32>,
+        has_own_login: bool,
+    ) -> Self {
         Self {
             known: program.argv.first().and_then(|name| KnownAgent::find(name)),
             model: model.name().to_owned(),
+            prompt_tokens_max: prompt_tokens_max.unwrap_or(PROMPT_TOKENS_DEFAULT),
             has_own_login,
         }
     }
@@ -103,11 +119,13 @@ impl AgentSetup {
             .strip_prefix("gpt-")
             .is_some_and(|rest| rest.starts_with(['5', '6', '7', '8', '9']));
         let model = if is_recent_gpt { CODEX_STAND_IN } else { "anthill" };
+        let prompt_tokens_max = self.prompt_tokens_max;
         let provider = if self.has_own_login {
             String::new()
         } else {
             format!(
                 r#"model = "{model}"
+model_auto_compact_token_limit = {prompt_tokens_max}
 model_provider = "anthill"
 [model_providers.anthill]
 name = "anthill"
@@ -136,6 +154,16 @@ required = true
             Some(CODEX) => &[".codex/sessions", super::SCRATCH_DIR],
             _ => &[],
         }
+    }
+
+    /// Returns the agent's own options for a new or loaded session.
+    pub(super) fn session_options(&self) -> Option<Meta> {
+        let tools: Vec<&str> = CLAUDE_TOOLS.split(' ').collect();
+        let options = (
+            "claudeCode".to_owned(),
+            serde_json::json!({ "options": { "tools": tools } }),
+        );
+        (self.known == Some(CLAUDE)).then(|| Meta::from_iter([options]))
     }
 
     /// Returns the mode in which the agent asks for permission, if its settings may select another one.

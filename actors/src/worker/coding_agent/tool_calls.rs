@@ -3,26 +3,24 @@
 //! A call for which the agent asks is decided before it runs. Any other is decided before its result reaches a model or
 //! its changes are saved. If it is denied then, the tool round is undone.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use agent_client_protocol_schema::{
-    ContentBlock, Diff, PermissionOptionKind, RequestPermissionOutcome, RequestPermissionRequest,
-    RequestPermissionResponse, SelectedPermissionOutcome, SessionNotification, SessionUpdate,
-    ToolCall as AgentCall, ToolCallContent, ToolCallStatus, ToolCallUpdate, ToolKind,
+    ContentBlock, PermissionOptionKind, RequestPermissionOutcome, RequestPermissionRequest,
+    RequestPermissionResponse, SelectedPermissionOutcome, SessionNotification, SessionUpdate, ToolCallStatus,
+    ToolCallUpdate,
 };
 use anthill_contracts::job::call::ARGUMENTS_BYTES_MAX;
 use anthill_contracts::job::protocol::{
-    ProgramMessage, ProgramStep, RuntimeMessage, StepEffect, StepOutcome,
+    ProgramMessage, ProgramStep, RequestedCall, RuntimeMessage, StepEffect, StepOutcome,
 };
 use anthill_contracts::job::workspace::BASH;
 use anthill_contracts::ports::model::ModelDelta;
 use anthill_contracts::ports::tool::{ToolOutput, json_bytes};
 use serde_json::{Map, Value};
-use similar::TextDiff;
 
 use super::connection::Work;
-use super::mcp::SERVER_NAME;
+use super::tracked_call::{BuiltInCall, EDIT_FILE, SHOWN_BYTES_MAX, TrackedCall, WRITE_FILE, abridge};
 use super::{AgentRun, Interruption, RunState, response};
 use crate::inbox::{REPORTED_KEY, StepReport};
 use crate::step_agent::recorded_step_call;
@@ -33,154 +31,12 @@ const ASKED_KEY: &str = "asked";
 /// The key of a step that decides a call after it has started.
 pub(super) const UNASKED_KEY: &str = "unasked";
 
-const EDIT_FILE: &str = "edit_file";
-
-/// Maximum size of an output or diff in the transcript.
-const SHOWN_BYTES_MAX: usize = 32 * 1024;
-
-/// One of the agent's own tool calls.
-pub(super) struct TrackedCall {
-    call: AgentCall,
-    /// The output of its terminal.
-    terminal: String,
-    is_decided: bool,
-    is_reported: bool,
-}
-
-/// Truncates a text for the transcript.
-pub(super) fn abridge(mut text: String) -> String {
-    if text.len() > SHOWN_BYTES_MAX {
-        text.truncate(text.floor_char_boundary(SHOWN_BYTES_MAX));
-        text.push_str("\n[cut]");
-    }
-    text
-}
-
 /// Describes a denied call to the agent.
 pub(super) fn denial_note(tool: &str, args: &Value, reason: &str) -> String {
     format!(
         "Your call of `{tool}` with {:.500} was not allowed, and its changes were not kept: {reason}.",
         args.to_string()
     )
-}
-
-fn unified_diff(diff: &Diff) -> String {
-    let old = diff.old_text.as_deref().unwrap_or_default();
-    let mut config = TextDiff::configure();
-    let lines = config
-        .timeout(std::time::Duration::from_secs(1))
-        .diff_lines(old, &diff.new_text);
-    lines.unified_diff().missing_newline_hint(false).to_string()
-}
-
-impl TrackedCall {
-    fn input(&self, name: &str) -> Option<&Value> {
-        self.call.raw_input.as_ref()?.get(name)
-    }
-
-    const fn has_ended(&self) -> bool {
-        matches!(
-            self.call.status,
-            ToolCallStatus::Completed | ToolCallStatus::Failed
-        )
-    }
-
-    /// Whether this is a call of one of the role's tools, which is decided and recorded when it arrives over MCP.
-    fn is_of_role(&self) -> bool {
-        let title = &self.call.title;
-        let is_named = title.starts_with(&format!("{SERVER_NAME}: "))
-            || title.starts_with(&format!("mcp__{SERVER_NAME}__"));
-        is_named && (self.call.kind == ToolKind::Other || self.input("server").is_some())
-    }
-
-    /// Returns the call under the name and arguments of the equivalent built-in tool, so that the same policy rules cover
-    /// both. A call that touches several files has a set of arguments for each.
-    fn as_built_in(&self, directory: &Path) -> (&'static str, Vec<Map<String, Value>>) {
-        let call = &self.call;
-        let single = |name: &str, value: Value| Map::from_iter([(name.to_owned(), value)]);
-        let name = match (self.input("command"), call.kind) {
-            (Some(Value::Array(words)), ToolKind::Execute) => {
-                let words: Vec<&str> = words.iter().filter_map(Value::as_str).collect();
-                return (BASH, vec![single("command", words.join(" ").into())]);
-            }
-            (Some(command), ToolKind::Execute | ToolKind::Read | ToolKind::Search) => {
-                return (BASH, vec![single("command", command.clone())]);
-            }
-            (_, ToolKind::Execute) => return (BASH, vec![single("command", call.title.clone().into())]),
-            (_, ToolKind::Edit | ToolKind::Delete | ToolKind::Move) => EDIT_FILE,
-            (_, ToolKind::Read) => "read_file",
-            (_, ToolKind::Search) => "grep",
-            (_, ToolKind::Fetch) => "web_fetch",
-            _ => "agent_tool",
-        };
-        let mut paths: Vec<&Path> = call
-            .locations
-            .iter()
-            .map(|location| location.path.as_path())
-            .collect();
-        paths.extend(self.diffs().map(|diff| diff.path.as_path()));
-        paths.sort_unstable();
-        paths.dedup();
-        if paths.is_empty() || !matches!(name, EDIT_FILE | "read_file") {
-            let input = call.raw_input.as_ref().and_then(Value::as_object).cloned();
-            let mut args = input.unwrap_or_default();
-            args.insert("title".to_owned(), call.title.clone().into());
-            return (name, vec![args]);
-        }
-        let each = paths.into_iter().map(|path| {
-            let mut args = single("path", relative_path(path, directory).into());
-            let diff: String = self
-                .diffs()
-                .filter(|diff| diff.path == path)
-                .map(unified_diff)
-                .collect();
-            args.extend((!diff.is_empty()).then(|| ("diff".to_owned(), abridge(diff).into())));
-            args
-        });
-        (name, each.collect())
-    }
-
-    fn diffs(&self) -> impl Iterator<Item = &Diff> {
-        self.call.content.iter().filter_map(|content| match content {
-            ToolCallContent::Diff(diff) => Some(diff),
-            _ => None,
-        })
-    }
-
-    fn output(&self) -> ToolOutput {
-        let texts = self.call.content.iter().filter_map(|content| match content {
-            ToolCallContent::Content(content) => match &content.content {
-                ContentBlock::Text(text) => Some(text.text.as_str()),
-                _ => None,
-            },
-            _ => None,
-        });
-        let text = match &self.call.raw_output {
-            _ if !self.terminal.is_empty() => self.terminal.clone(),
-            Some(Value::String(text)) => text.clone(),
-            _ => texts.collect(),
-        };
-        ToolOutput {
-            ok: self.call.status == ToolCallStatus::Completed,
-            ..ToolOutput::success(abridge(text))
-        }
-    }
-}
-
-/// Returns a path without `.` and `..`, relative to `directory` if it is inside it.
-fn relative_path(path: &Path, directory: &Path) -> String {
-    let mut plain = std::path::PathBuf::new();
-    for part in directory.join(path).components() {
-        match part {
-            std::path::Component::ParentDir => drop(plain.pop()),
-            part => plain.push(part),
-        }
-    }
-    plain
-        .strip_prefix(directory)
-        .unwrap_or(&plain)
-        .to_string_lossy()
-        .into_owned()
 }
 
 impl RunState {
@@ -190,10 +46,8 @@ impl RunState {
         let tracked = self.calls.entry(Arc::clone(&id.0)).or_insert_with(|| {
             self.message.clear();
             TrackedCall {
-                call: AgentCall::new(id, ""),
-                terminal: String::new(),
-                is_decided: false,
-                is_reported: false,
+                requested_command: self.commands.remove(&*id.0),
+                ..TrackedCall::new(id)
             }
         });
         let delta = update
@@ -207,11 +61,39 @@ impl RunState {
         tracked
     }
 
+    /// Notes the commands in a model's reply, by the argument names of Codex's tools.
+    pub(super) fn expect_calls(&mut self, calls: &[RequestedCall]) {
+        for call in calls {
+            let text = |name: &str| {
+                call.args[name]
+                    .as_str()
+                    .filter(|text| !text.is_empty())
+                    .map(str::to_owned)
+            };
+            match call.name.as_str() {
+                "exec_command" => self
+                    .commands
+                    .extend(text("cmd").map(|command| (call.id.clone(), command))),
+                "write_stdin" => self.unreported.extend(text("chars")),
+                _ => {}
+            }
+        }
+    }
+
+    /// Returns the commands that are in progress.
+    pub(super) fn running_commands(&self) -> Vec<String> {
+        let open = self
+            .calls
+            .values()
+            .filter(|tracked| !tracked.has_ended() && !tracked.is_of_role());
+        open.filter_map(TrackedCall::command).collect()
+    }
+
     /// Whether a tool call other than a command is in progress. A command may run in the background for the whole turn.
     pub(super) fn has_open_call(&self) -> bool {
         self.calls
             .values()
-            .any(|tracked| !tracked.has_ended() && tracked.call.kind != ToolKind::Execute)
+            .any(|tracked| !tracked.has_ended() && tracked.command().is_none())
     }
 
     /// Forgets the calls that need no further handling, because a model may use their IDs again.
@@ -265,16 +147,38 @@ impl AgentRun {
         if !tracked.has_ended() || tracked.is_of_role() || std::mem::replace(&mut tracked.is_reported, true) {
             return None;
         }
-        let (name, each) = tracked.as_built_in(&self.directory);
+        let calls = tracked.as_built_in(&self.directory);
         let output = tracked.output();
         let run = Arc::clone(self);
-        Some(Box::pin(async move {
-            for args in each {
-                run.report(name, REPORTED_KEY, args, output.clone().into())
-                    .await?;
+        Some(Box::pin(async move { run.report_call(calls, output).await }))
+    }
+
+    /// Records one of the agent's calls, as its command if it has one, and otherwise once for each file.
+    async fn report_call(&self, mut calls: Vec<BuiltInCall>, output: ToolOutput) -> Result<(), Interruption> {
+        if calls.first().is_some_and(|(name, _)| *name == BASH) {
+            calls.truncate(1);
+        }
+        for (name, mut args) in calls {
+            if let Some(Value::String(diff)) = args.get_mut("diff") {
+                *diff = abridge(std::mem::take(diff));
             }
-            Ok(())
-        }))
+            self.report(name, REPORTED_KEY, args, output.clone().into())
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Records the calls that are still running.
+    pub(super) async fn report_open_calls(&self) -> Result<(), Interruption> {
+        let calls = std::mem::take(&mut self.state().calls);
+        for tracked in calls
+            .values()
+            .filter(|tracked| tracked.is_decided && !tracked.is_reported && !tracked.is_of_role())
+        {
+            self.report_call(tracked.as_built_in(&self.directory), tracked.output())
+                .await?;
+        }
+        Ok(())
     }
 
     pub(super) async fn on_permission_request(
@@ -287,10 +191,7 @@ impl AgentRun {
             tracked.is_decided = true;
             (!tracked.is_of_role()).then(|| tracked.as_built_in(&self.directory))
         };
-        let denial = match asked {
-            Some((name, each)) => self.decide(name, ASKED_KEY, each).await?,
-            None => None,
-        };
+        let denial = self.decide(ASKED_KEY, asked.unwrap_or_default()).await?;
         // A standing permission would hide later calls from the policy.
         let wanted = if denial.is_some() {
             PermissionOptionKind::RejectOnce
@@ -311,49 +212,57 @@ impl AgentRun {
     /// Decides the calls that the agent has started without asking.
     pub(super) async fn decide_unasked_calls(&self) -> Result<(), Interruption> {
         let _deciding = self.deciding.lock().await;
-        let unasked: Vec<_> = {
+        let mut unasked = Vec::new();
+        {
             let mut state = self.state();
-            let started = state.calls.values_mut().filter(|tracked| {
-                tracked.call.status != ToolCallStatus::Pending && !tracked.is_decided && !tracked.is_of_role()
-            });
-            let described = started.map(|tracked| {
-                tracked.is_decided = true;
-                tracked.as_built_in(&self.directory)
-            });
-            described.collect()
-        };
-        for (name, each) in unasked {
-            if self.decide(name, UNASKED_KEY, each).await?.is_some() {
-                return Err(Interruption::Restore);
+            for tracked in state.calls.values_mut() {
+                if tracked.call.status != ToolCallStatus::Pending
+                    && !tracked.is_decided
+                    && !tracked.is_of_role()
+                {
+                    tracked.is_decided = true;
+                    unasked.extend(tracked.as_built_in(&self.directory));
+                }
             }
+            // The agent has not reported these, such as input for a running shell.
+            let commands = std::mem::take(&mut state.unreported).into_iter();
+            unasked.extend(
+                commands.map(|command| (BASH, Map::from_iter([("command".to_owned(), command.into())]))),
+            );
         }
-        Ok(())
+        match self.decide(UNASKED_KEY, unasked).await? {
+            Some(_) => Err(Interruption::Restore),
+            None => Ok(()),
+        }
     }
 
     /// Whether the role or the policy restricts any of the agent's own tools.
     pub(super) fn has_restrictions(&self) -> bool {
-        [BASH, EDIT_FILE, "read_file", "grep", "web_fetch", "agent_tool"]
-            .iter()
-            .any(|tool| !self.is_granted(tool) || self.ports.rules.may_apply(tool))
+        [
+            BASH,
+            EDIT_FILE,
+            WRITE_FILE,
+            "read_file",
+            "grep",
+            "web_fetch",
+            "agent_tool",
+        ]
+        .iter()
+        .any(|tool| !self.is_granted(tool) || self.ports.rules.may_apply(tool))
     }
 
     fn is_granted(&self, tool: &str) -> bool {
         let lists = |name: &str| self.granted.iter().any(|granted| granted == name);
         match tool {
             BASH => lists(BASH),
-            EDIT_FILE => lists(EDIT_FILE) || lists("write_file"),
+            EDIT_FILE | WRITE_FILE => lists(EDIT_FILE) || lists(WRITE_FILE),
             _ => true,
         }
     }
 
     /// Decides a call by the role's tools and the policy. Returns a note for the agent if it is denied.
-    async fn decide(
-        &self,
-        name: &str,
-        key: &str,
-        each: Vec<Map<String, Value>>,
-    ) -> Result<Option<String>, Interruption> {
-        for args in each {
+    async fn decide(&self, key: &str, calls: Vec<BuiltInCall>) -> Result<Option<String>, Interruption> {
+        for (name, args) in calls {
             let shown = Value::from(args.clone());
             let rejection = if !self.is_granted(name) {
                 format!("the role lacks the tool `{name}`")

@@ -62,11 +62,16 @@ fn matches_agent(pattern: &str, role: &str) -> bool {
 impl BundleReader<'_> {
     /// Lets each orchestrator delegate to the other agents that its file allows.
     pub(super) fn resolve_orchestrators(&mut self) {
+        // A team that lists its delegates is complete as it is, and further ones could leave it without a lead.
+        let is_team = self.parsed.bundle.lead().is_some();
         for (name, rules) in std::mem::take(&mut self.orchestrators) {
             let roles = &mut self.parsed.bundle.roles;
             let is_allowed = |role: &String| {
                 let rule = rules.iter().rfind(|(pattern, _)| matches_agent(pattern, role));
-                *role != name && rule.is_some_and(|(_, allows)| *allows)
+                !is_team
+                    && *role != name
+                    && !self.primary_agents.contains(role)
+                    && rule.is_some_and(|(_, allows)| *allows)
             };
             let members = roles
                 .iter()
@@ -78,8 +83,12 @@ impl BundleReader<'_> {
             if delegates.is_empty() {
                 role.tools.retain(|tool| tool != DELEGATE);
                 self.file = self.parsed.role_files.get(&name).cloned().unwrap_or_default();
-                let message = "the role cannot delegate, because the bundle has none of its subagents";
-                self.warn(0, message, "run the folder that has all the agents");
+                let message = "the role cannot delegate, because it has no subagents in this bundle";
+                self.warn(
+                    0,
+                    message,
+                    "run the folder that has all the agents, or list them in `anthill: {delegates: [..]}`",
+                );
             } else {
                 role.delegates = delegates;
                 role.depth_max.get_or_insert(DEPTH);

@@ -100,6 +100,9 @@ impl BundleReader<'_> {
         if file.is_agent_file() {
             self.agent_files.insert(name.to_owned());
         }
+        if file.keys.get("mode").is_some_and(|mode| mode == "primary") {
+            self.primary_agents.insert(name.to_owned());
+        }
         if own.is_some_and(AnthillKeys::runs_coding_agent) {
             self.parsed.bundle.set_coding_agent(name);
         }

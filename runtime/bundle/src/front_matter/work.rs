@@ -206,7 +206,7 @@ impl AgentCommand {
             Self::Command(_) => return Err("invalid agent: expected at least a program name".to_owned()),
             Self::Name(name) => {
                 let known = KNOWN_AGENTS.iter().find(|agent| agent.name == name).ok_or_else(|| {
-                    format!("unknown agent `{name}`: expected `claude`, `codex` or a command such as `[{name}, --acp]`")
+                    format!("unknown agent `{name}`: expected `claude`, `codex`, or another agent's command as a list")
                 })?;
                 vec![known.program.to_owned()]
             }
@@ -216,7 +216,7 @@ impl AgentCommand {
         }
         let mut hosts = match settings.may.network {
             Network::All(true) => {
-                return Err("invalid `network` for an agent: expected a list of hosts".to_owned());
+                return Err("invalid `network` for an agent: expected a list of hosts, such as `[registry.npmjs.org]`".to_owned());
             }
             Network::All(false) => Vec::new(),
             Network::Hosts(hosts) => hosts,

@@ -52,6 +52,9 @@ const PRICE_DAYS_MAX: u64 = 90;
 /// 2024-01-01. An earlier time means that the clock is not set.
 const YEAR_2024_MS: u64 = 1_704_067_200_000;
 
+/// The oldest major version of Node.js on which the known coding agents run.
+const NODE_VERSION_MIN: u32 = 22;
+
 /// The outcome of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -161,11 +164,26 @@ fn coding_agents_check() -> DoctorCheck {
             )
         }
     });
-    DoctorCheck::new(
-        "coding agents",
-        DoctorVerdict::Good,
-        states.collect::<Vec<_>>().join("; "),
-    )
+    let detail = states.collect::<Vec<_>>().join("; ");
+    let is_used = KNOWN_AGENTS
+        .iter()
+        .any(|agent| anthill_daemon::bundles::has_program(agent.program));
+    if is_used && node_version().is_none_or(|version| version < NODE_VERSION_MIN) {
+        let detail =
+            format!("{detail}; install Node.js {NODE_VERSION_MIN} or later, and put it first in PATH");
+        return DoctorCheck::new("coding agents", DoctorVerdict::Warning, detail);
+    }
+    DoctorCheck::new("coding agents", DoctorVerdict::Good, detail)
+}
+
+/// Returns the major version of Node.js.
+fn node_version() -> Option<u32> {
+    let output = std::process::Command::new("node")
+        .arg("--version")
+        .output()
+        .ok()?;
+    let version = String::from_utf8(output.stdout).ok()?;
+    version.trim_start_matches('v').split('.').next()?.parse().ok()
 }
 
 fn print_checks(

@@ -1,6 +1,8 @@
 //! `anthill run` and the commands that act on an existing job: resume, invalidate, answer, top up, cancel, compensate,
 //! fork and watch.
 
+use std::collections::BTreeSet;
+
 use anthill_actors::planner;
 use anthill_bundle::roles::is_worker_role;
 use anthill_contracts::codes;
@@ -119,6 +121,9 @@ pub(super) fn parse_label(text: &str) -> Result<(String, String), &'static str> 
     Ok((name.to_owned(), value.to_owned()))
 }
 
+/// Maximum number of warnings about agent files that a run prints.
+const WARNINGS_MAX: usize = 20;
+
 /// Warns about mismatches between a job and its roles, and about unsupported features in its agent files.
 pub(super) fn warn_about_agents(spec: &JobSpec) {
     let Ok(roles) = bundles::roles_for_job(spec) else {
@@ -128,6 +133,10 @@ pub(super) fn warn_about_agents(spec: &JobSpec) {
     let edits = |role| roles.bundle().needs_workspace(role);
     let mut editors = asking.iter().filter(|role| edits(&role.spec));
     match (&spec.workspace, editors.next()) {
+        (None, Some(role)) if roles.bundle().is_coding_agent(&role.name) => notices::notice(&format!(
+            "warning: without a workspace, `{}` works in an empty directory and its files are discarded",
+            role.name
+        )),
         (None, Some(role)) => notices::notice(&format!(
             "warning: `{}`{} can edit files and run commands only with `--workspace`",
             role.name,
@@ -168,8 +177,17 @@ pub(super) fn warn_about_agents(spec: &JobSpec) {
             bundles::agent_warnings(path, &asking),
             bundles::plan_warnings(path, roles.bundle()),
         ];
-        for warning in warnings.concat() {
+        let mut seen = BTreeSet::new();
+        let mut warnings = warnings.concat();
+        warnings.retain(|warning| seen.insert(warning.to_string()));
+        for warning in warnings.iter().take(WARNINGS_MAX) {
             notices::notice(&format!("warning: {warning}"));
+        }
+        if warnings.len() > WARNINGS_MAX {
+            let more = warnings.len() - WARNINGS_MAX;
+            notices::notice(&format!(
+                "warning: and {more} more; `anthill bundle check` lists them"
+            ));
         }
     }
 }

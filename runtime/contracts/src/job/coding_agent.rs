@@ -12,6 +12,12 @@ use crate::secret::SecretRef;
 /// variant would break user code that constructs or matches the bundle's types.
 const KEY_PREFIX: &str = "agent:";
 
+/// The name of the step that saves an agent's session and files.
+pub const SAVE_SESSION: &str = "save_session";
+
+/// The name of the step that records why a session was not loaded.
+pub const LOAD_SESSION: &str = "load_session";
+
 /// The name of the operator's policy rule that lets coding agents use their own login.
 pub const LOGIN_RULE: &str = "agent-login";
 

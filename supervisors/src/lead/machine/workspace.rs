@@ -13,12 +13,16 @@ use anthill_actors::worker::NodeOutput;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::artifact::ArtifactVersion;
+use anthill_contracts::job::bundle::RoleRunner;
 use anthill_contracts::job::bundle::tool_role_name;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::{NodeKind, PlanNode};
 use anthill_contracts::job::state::{APPLY_NODE, JobState, TaskCopy, WorkspaceState};
+use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
+use anthill_contracts::job::wait::DELEGATE;
 use anthill_contracts::job::workspace::{APPLY_TOOL, CHANGES, EDITS, INTERIM_PATCH, PATCH};
+use anthill_contracts::ports::program::ProgramIoFormat;
 
 use super::messages::{LeadAction, LeadContext};
 use super::tasks::phases::TaskPhase;
@@ -111,6 +115,24 @@ impl<B: MutantConfig> Lead<B> {
         self.workspace.changes_to_merge = changes;
         self.on_report(cx, AgentReport { from, event: verdict });
         self.workspace.changes_to_merge = None;
+    }
+
+    /// Discards the rejected changes of a program that edits its copy directly, because its next run makes them again.
+    /// Changes that include those of subtasks are kept.
+    pub(super) fn discard_program_edits(&mut self, task_id: TaskId) {
+        let job = &self.journal.job;
+        let edits_directly = self.role_of(task_id).is_some_and(|role| {
+            matches!(&role.spec.run, RoleRunner::Program(program)
+                if program.speaks == ProgramIoFormat::Text || !self.roles.bundle().needs_workspace(&role.spec))
+        });
+        let is_own = !job.tasks[&task_id]
+            .steps
+            .iter()
+            .any(|step| matches!(&step.kind, StepKind::Tool { tool, .. } if tool == DELEGATE));
+        if edits_directly && is_own && !self.runs_coding_agent(task_id) && self.has_edits(task_id) {
+            let onto = job.workspace.newest(job.parent_of(task_id));
+            self.journal.emit(JobEvent::WorkspaceRebased { task_id, onto });
+        }
     }
 
     /// Merges the changes of the task whose review is being accepted. A subtask's changes become edits of its parent

@@ -10,6 +10,8 @@ fn checkpoint(before: &HomeFiles, after: &HomeFiles) -> Value {
         round: 0,
         session_id: Ok("s".into()),
         answer: None,
+        commands: Vec::new(),
+        delegations: Vec::new(),
         files: deltas(before, after),
     })
 }

@@ -5,7 +5,10 @@ use crate::folder::{Files, ParsedBundle, read};
 
 /// Reads a collection of the agents `code-reviewer`, `tester` and `lead`, whose file is given.
 fn collection(lead: &str) -> ParsedBundle {
-    let member = "---\ndescription: Works.\n---\nWork.";
+    with_members(lead, "---\ndescription: Works.\n---\nWork.")
+}
+
+fn with_members(lead: &str, member: &str) -> ParsedBundle {
     let files = [("lead", lead), ("code-reviewer", member), ("tester", member)];
     let files: Files = files
         .map(|(name, text)| (format!(".claude/agents/{name}.md"), text.into()))
@@ -40,6 +43,17 @@ fn a_subagent_tool_delegates_to_the_agents_that_the_file_allows() {
         assert_eq!(parsed.bundle.delegates_of("lead").join(" "), delegates, "{keys}");
         assert_eq!(parsed.warnings.len(), warnings, "{keys}: {:?}", parsed.warnings);
     }
+}
+
+#[test]
+fn a_team_keeps_its_lead_and_primary_agents_get_no_subtasks() {
+    let team = with_members(
+        "---\nanthill: {delegates: [tester]}\n---",
+        "---\ntools: Task\n---",
+    );
+    assert_eq!(team.bundle.lead(), Some("lead"));
+    let primaries = with_members("---\ntools: Task\n---", "---\nmode: primary\n---");
+    assert_eq!(primaries.bundle.delegates_of("lead"), [""; 0]);
 }
 
 #[test]

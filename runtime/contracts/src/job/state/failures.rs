@@ -36,7 +36,9 @@ struct ToolFailures {
 impl ToolFailures {
     /// Removes a task's failures of a request that has now succeeded.
     fn forget_retried(&mut self, request: Digest, position: usize) {
-        let (Some(failed), Some((calls, first_message))) = (self.requests.get_mut(&position), self.by_task.get_mut(&position)) else {
+        let (Some(failed), Some((calls, first_message))) =
+            (self.requests.get_mut(&position), self.by_task.get_mut(&position))
+        else {
             return;
         };
         let retried = failed.extract_if(.., |(failed, _)| *failed == request).count() as u64;
@@ -106,8 +108,16 @@ impl FailureIndex {
         if !is_decided || job.table().is_some() {
             let failures = self.tools.entry(tool.clone()).or_default();
             failures.calls += 1;
-            failures.by_task.entry(position).or_insert_with(|| (0, message.clone())).0 += 1;
-            failures.requests.entry(position).or_default().push((step.request, message.clone()));
+            failures
+                .by_task
+                .entry(position)
+                .or_insert_with(|| (0, message.clone()))
+                .0 += 1;
+            failures
+                .requests
+                .entry(position)
+                .or_default()
+                .push((step.request, message.clone()));
         }
     }
 

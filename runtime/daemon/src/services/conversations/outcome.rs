@@ -5,6 +5,7 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::job::call::CallState;
+use anthill_contracts::job::coding_agent::{LOAD_SESSION, SAVE_SESSION};
 use anthill_contracts::job::conversation::{
     CONVERSATION_TOOLS, DEFERRED, REMEMBER, REMIND, Remind, Reminder, SendMessage, TurnCall, TurnContext,
     TurnStep, format_preface,
@@ -352,6 +353,9 @@ async fn collect_calls(
             continue;
         };
         let entry = ledger.iter().position(|entry| entry.row.call_id == call_id);
+        if entry.is_none() && [SAVE_SESSION, LOAD_SESSION].contains(&&*tool) {
+            continue;
+        }
         if entry.map_or(
             calls.len() >= READS_MAX && !CONVERSATION_TOOLS.contains(&&*tool),
             |entry| !ok || ledger[entry].row.effect.writes(),

@@ -251,6 +251,7 @@ impl<B: MutantConfig> Lead<B> {
                 self.fail_task(task_id, ReasonCode::CriticRejected, summary);
             }
         } else {
+            self.discard_program_edits(task_id);
             self.start_agent(AgentKey {
                 kind: AgentKind::Worker,
                 ..from
