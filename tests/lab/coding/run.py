@@ -207,7 +207,7 @@ def forgetful(world: World) -> None:
 def repeated_denial(world: World) -> None:
     world.role(flags="--unasked")
     world.rule("bash", "deny", 'args.command.contains("cart.py")')
-    world.provider.scripts = {"GOAL": [Round(["cat cart.py"], unless="NEVER")] * 4}
+    world.provider.scripts = {"GOAL": [Round(["cat cart.py"])] * 4}
     shown = world.run(code=None)
     assert world.agent == "claude" or "keeps repeating a denied call" in shown
     assert not any("FREE" in request for request in world.provider.requests)
