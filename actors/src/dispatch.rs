@@ -4,10 +4,12 @@
 //! an order ends the exchange. Every write uses this protocol, as does any other call that a policy rule may
 //! apply to.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::ToolCallId;
+use anthill_contracts::job::choice::SubmissionChoice;
 use anthill_contracts::job::protocol::StepEffect;
 use anthill_contracts::job::step::StepRecord;
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput, WriteStep};
@@ -33,6 +35,8 @@ pub struct CallIntent {
     pub following: Vec<(ToolCallId, ToolCall)>,
     /// The blob that the lead ordered the agent to load.
     pub loaded: Option<Blob>,
+    /// For the `needs` of each delegation: the ranked roles, or the reason why none fits.
+    pub routes: BTreeMap<String, Result<SubmissionChoice, String>>,
 }
 
 /// A program's declaration of a call that it runs itself.

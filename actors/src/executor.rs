@@ -17,9 +17,11 @@ use std::time::Duration;
 
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::job::web;
 use anthill_contracts::job::workspace::TOOLS;
 use anthill_contracts::labels;
 use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::extractor::Extractor;
 use anthill_contracts::ports::guards::{CallObserver, GuardDecision, Guards};
 use anthill_contracts::ports::tool::{ToolCall, ToolContext, ToolOutput, Toolbox, WriteOutcome, WriteStep};
 use anthill_contracts::ports::workspace::{Workspace, WorkspaceCommandConfig};
@@ -139,6 +141,10 @@ impl ExecutorHandle {
             .workspace(&[], WorkspaceCommandConfig::default())
     }
 
+    pub(crate) fn extractor(&self) -> Option<Arc<dyn Extractor>> {
+        self.arguments.get()?.toolbox.extractor()
+    }
+
     /// Waits for a slot in the pool for bundle tools. Returns `None` if the executor has not started.
     pub async fn acquire_write_slot(&self, context: &ToolContext) -> Option<SlotPermit> {
         let places = &self.arguments.get()?.slots.bundle_tools;
@@ -246,6 +252,8 @@ impl ExecutorState {
             .as_ref()
             .filter(|_| TOOLS.contains(&call.tool.as_str()));
         let seconds = seconds.or_else(|| Some(copy?.time_max()));
+        let is_web = web::WEB_TOOLS.contains(&call.tool.as_str());
+        let seconds = seconds.or(is_web.then_some(Duration::from_secs(web::SECONDS_MAX.into())));
         // A hallucinated tool name cannot exhaust the limited set of metric labels, because the agent rejects
         // such a call first.
         let label = labels::TOOLS.of_tenant(&context.setting.tenant, &call.tool);

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use anthill_contracts::job::wait::{DELEGATE, EXPAND};
+use anthill_contracts::job::wait::{ASK_PERSON, DELEGATE, EXPAND};
 use anthill_contracts::ports::tool::{EffectClass, ToolCall, ToolSpec};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -15,6 +15,10 @@ const NAME_BYTES_MAX: usize = 512;
 
 /// Maximum length of a subtask's description.
 const TASK_BYTES_MAX: usize = 16 * 1024;
+
+/// The limits of a question to a person.
+const QUESTION_BYTES_MAX: usize = 4000;
+const CHOICES_MAX: usize = 16;
 
 /// Maximum time to wait or to hold a lock or leadership: one day.
 const SECONDS_MAX: f64 = 86_400.0;
@@ -28,6 +32,14 @@ pub enum LeadCall {
     Delegate {
         task: String,
         role: Option<String>,
+        /// The work to find a role for, if `role` is not given.
+        needs: Option<Name>,
+        wait_seconds: Option<Seconds>,
+    },
+    /// Puts a question to a person, and waits for the answer.
+    AskPerson {
+        question: String,
+        choices: Option<Vec<Name>>,
         wait_seconds: Option<Seconds>,
     },
     /// Shows steps that are no longer in the conversation.
@@ -146,12 +158,38 @@ impl LeadCall {
             Ok(Self::Delegate { task, .. }) if task.trim().is_empty() || task.len() > TASK_BYTES_MAX => Err(
                 format!("invalid `task`: expected a text of 1 to {TASK_BYTES_MAX} bytes"),
             ),
+            Ok(Self::AskPerson {
+                question, choices, ..
+            }) if question.trim().is_empty()
+                || question.len() > QUESTION_BYTES_MAX
+                || choices.iter().any(|choices| choices.len() > CHOICES_MAX) =>
+            {
+                Err(format!(
+                    "invalid question: expected 1 to {QUESTION_BYTES_MAX} bytes, and at most {CHOICES_MAX} choices"
+                ))
+            }
             Ok(Self::Barrier { parties: 0, .. } | Self::Vote { voters: 0, .. }) => {
                 Err("invalid number of tasks: expected at least 1".to_owned())
             }
             Ok(read) => Ok(read),
         }
     }
+}
+
+/// Returns the `needs` of a valid delegation that names no role.
+pub fn delegation_needs(call: &ToolCall) -> Option<&str> {
+    let needs = call.args["needs"].as_str().filter(|_| call.tool == DELEGATE)?;
+    matches!(LeadCall::parse(call), Ok(LeadCall::Delegate { role: None, .. })).then_some(needs)
+}
+
+fn ask_person_spec() -> ToolSpec {
+    let arguments = json!({
+        "question": property("string", "One question, with the facts needed to answer it. The person does not see your conversation."),
+        "choices": { "type": "array", "items": { "type": "string" }, "description": "The only answers allowed. Omit it for a free answer." },
+        "wait_seconds": property("number", "Maximum time to wait. Unless you were given one, omit it. Default: one day."),
+    });
+    let description = "Asks a person, and returns the answer. Use it only if the task is ambiguous or needs a fact that you cannot look up.";
+    spec(ASK_PERSON, description, &arguments, &["question"])
 }
 
 /// Returns the specifications of these tools and of `claim`.
@@ -227,6 +265,7 @@ pub fn specs() -> Vec<ToolSpec> {
         ),
     ];
     specs.extend(artifact_specs(&name, &wait));
+    specs.push(ask_person_spec());
     specs
 }
 

@@ -5,6 +5,7 @@
 
 pub mod agent;
 pub mod answer;
+pub mod attachments;
 pub mod blackboard;
 pub mod claims;
 mod default_composer;

@@ -10,7 +10,8 @@ use anthill_contracts::job::bundle::{CLAIM_TOOL, CheckSpec, EVERY_TOOL, RoleInpu
 use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::plan::{MapItem, PlanNode};
 use anthill_contracts::job::spec::JobSpec;
-use anthill_contracts::job::wait::{DELEGATE, EXPAND, LEAD_TOOLS};
+use anthill_contracts::job::wait::{DELEGATE, EXPAND, is_lead_tool};
+use anthill_contracts::job::web::WEB_TOOLS;
 use anthill_contracts::ports::native::NativeRegistry;
 use anthill_contracts::ports::sources::DocumentListing;
 use anthill_contracts::ports::tool::EffectClass;
@@ -62,14 +63,11 @@ pub fn memo_key(
         // The key cannot cover the other documents that the role's tools may have read.
         return None;
     }
-    let is_for_lead = |tool: &str| LEAD_TOOLS.contains(&tool) && !roles.bundle().tools.contains_key(tool);
-    if role
-        .spec
-        .tools
-        .iter()
-        .any(|tool| tool == CLAIM_TOOL || is_for_lead(tool))
-    {
-        // The work depends on other tasks, and reusing it would skip its claims and coordination.
+    let is_for_lead = |tool: &str| is_lead_tool(tool) && !roles.bundle().tools.contains_key(tool);
+    if role.spec.tools.iter().any(|tool| {
+        tool == CLAIM_TOOL || is_for_lead(tool) || spec.uses_web() && WEB_TOOLS.contains(&&**tool)
+    }) {
+        // The work depends on the web, or on other tasks and the coordination with them.
         return None;
     }
     let own_tools = bundle_tool_addresses(roles, role)?;
@@ -102,6 +100,9 @@ pub fn memo_key(
     if !settings.is_empty() {
         parts["settings"] = json!(settings);
     }
+    if spec.uses_images() {
+        parts["images"] = true.into();
+    }
     if !own_tools.is_empty() {
         parts["tools"] = json!(own_tools);
     }
@@ -126,9 +127,8 @@ pub fn row_context_digest(
     let mut members = Vec::new();
     for name in roles.bundle().with_delegates(node.roles()) {
         let role = roles.get(name)?;
-        let coordinates = |tool: &str| {
-            tool == CLAIM_TOOL || LEAD_TOOLS.contains(&tool) && ![DELEGATE, EXPAND].contains(&tool)
-        };
+        let coordinates =
+            |tool: &str| tool == CLAIM_TOOL || is_lead_tool(tool) && ![DELEGATE, EXPAND].contains(&tool);
         if role.spec.tools.iter().any(|tool| coordinates(tool))
             || matches!(&role.spec.run, RoleRunner::Worker(worker) if worker.version.is_none() && !has_key)
         {
@@ -147,7 +147,12 @@ pub fn row_context_digest(
         spec.work.settings(),
         documents
     ]);
-    Some(Digest::of(parts.to_string().as_bytes()))
+    let switches = [(spec.uses_images(), "images"), (spec.uses_web(), "web")];
+    let switches: String = switches
+        .into_iter()
+        .filter_map(|(is_on, name)| is_on.then_some(name))
+        .collect();
+    Some(Digest::of(format!("{parts}{switches}").as_bytes()))
 }
 
 /// Returns the addresses of the bundle tools that a role may call, or `None` if any is impure and so reads data that

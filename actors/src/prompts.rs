@@ -15,6 +15,7 @@ use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::id::{ModelName, SignalId};
 use anthill_contracts::job::artifact::Violation;
+use anthill_contracts::job::attachment::Attachment;
 use anthill_contracts::job::conversation::TurnContext;
 use anthill_contracts::job::degradation::DegradationLevel;
 use anthill_contracts::job::plan::{NodeKind, PlanNode};
@@ -23,6 +24,7 @@ use anthill_contracts::job::shape::NodePurpose as NodePart;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::wait::DELEGATE;
+use anthill_contracts::job::web::WEB_TOOLS;
 use anthill_contracts::knowledge::signal::{Exposure, Polarity, Receipt, SelectionReason};
 use anthill_contracts::ports::model::{ModelRequest, ModelSettings, Models, ToolChoice};
 use anthill_contracts::ports::native::PromptMaterial;
@@ -39,6 +41,7 @@ mod compaction;
 mod draft;
 pub(crate) mod fence;
 pub(crate) mod history;
+mod images;
 mod pages;
 mod signals;
 mod turns;
@@ -71,6 +74,8 @@ pub struct WorkOrder {
     pub model: ModelName,
     /// The input to work on.
     pub material: PromptMaterial,
+    /// The images and PDFs of the input, each with the text by which the input refers to it.
+    pub attachments: Vec<(String, Attachment)>,
     /// The tools that may be called.
     pub tools: Vec<ToolSpec>,
     /// The signals that the agent is shown.
@@ -140,6 +145,7 @@ impl WorkOrder {
             instructions: None,
             model: spec.model.clone(),
             material,
+            attachments: Vec::new(),
             tools: Vec::new(),
             signals: Vec::new(),
             earlier_turns: Vec::new(),
@@ -216,6 +222,12 @@ impl WorkOrder {
             if delegates.len() > 1 {
                 schema["required"] = json!(["role", "task"]);
             }
+            // With full descriptions, the model chooses better than a comparison of texts.
+            if delegates.len() > DESCRIBED_ROLES_MAX {
+                let description = "Instead of `role`: the skill that the subtask needs, in a few words. The best role is then chosen for you.";
+                schema["properties"]["needs"] = json!({ "type": "string", "description": description });
+                schema["required"] = json!(["task"]);
+            }
         }
         offered
     }
@@ -281,6 +293,11 @@ impl WorkOrder {
         }
     }
 
+    #[must_use]
+    pub fn with_attachments(self, attachments: Vec<(String, Attachment)>) -> Self {
+        Self { attachments, ..self }
+    }
+
     /// Adapts the order for a critic that reviews a plan node's output.
     #[must_use]
     pub fn for_critic(self, spec: &JobSpec, node: &PlanNode) -> Self {
@@ -335,7 +352,7 @@ impl WorkOrder {
             let brought = &self.roles.own_tools().tools;
             let stays = |tool: &ToolSpec| {
                 let own = brought.get(&tool.name);
-                own.is_none_or(|own| !own.reaches_network())
+                own.map_or(!WEB_TOOLS.contains(&&*tool.name), |own| !own.reaches_network())
             };
             self.tools.retain(stays);
         }

@@ -26,8 +26,9 @@ use anthill_contracts::job::state::TaskCopy;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::signal::Receipt;
 use anthill_contracts::ports::model::OpinionAnswer;
-use anthill_contracts::ports::native::{CheckVerdict, NativeError, WorkView};
+use anthill_contracts::ports::native::{CheckVerdict, NativeCheck, NativeError, WorkView};
 use anthill_contracts::ports::workspace::Workspace;
+use cited_sources::{CitedSources, cited_pages};
 use futures::future::BoxFuture;
 use proposal::ProposalMerge;
 
@@ -45,6 +46,7 @@ use crate::worker::{
 use crate::workspace::WorkspaceMerge;
 use crate::{answer, metrics};
 
+mod cited_sources;
 mod program;
 mod proposal;
 
@@ -83,6 +85,8 @@ pub struct CriticTask {
     pub worker_check: Option<Digest>,
     /// The reasons why the task's work was rejected before, under any model.
     pub earlier_reasons: Vec<ReasonCode>,
+    /// The outputs of the `web_fetch` calls that the work may quote.
+    pub pages: Vec<Digest>,
     /// The steps already recorded in this round.
     pub past: AgentHistory,
 }
@@ -96,7 +100,7 @@ pub struct CriticBehavior {
     proposal: OnceLock<ProposalMerge>,
     /// The result of merging the task's copy of the workspace. Set by [`Behavior::prepare`].
     merge: OnceLock<WorkspaceMerge>,
-    /// Set if the work has no quotation to verify.
+    /// Set if the work has no quotation, or one that cannot be verified.
     warning: OnceLock<TaskWarning>,
 }
 
@@ -295,13 +299,10 @@ impl CriticBehavior {
                     let check = ports.natives.check_named(name).cloned();
                     let check = check.ok_or_else(|| missing_component_failure(author, Some(name)))?;
                     let work = work.clone();
-                    let body = work.body.clone();
-                    let found =
-                        with_sources_blocking(ports, move |sources| check.check(&work, sources)).await??;
-                    if name == QUOTES && found == CheckVerdict::default() && !ports.roles.is_v1() {
-                        self.judge_unquoted(author, &body)
+                    if name == QUOTES {
+                        self.check_quotes(ports, author, check, work).await?
                     } else {
-                        found
+                        with_sources_blocking(ports, move |sources| check.check(&work, sources)).await??
                     }
                 }
                 CheckSpec::Program(program) => {
@@ -328,6 +329,39 @@ impl CriticBehavior {
         }
         verdict.violations = v1::reword_violations(&ports.roles, verdict.violations);
         Ok(verdict)
+    }
+
+    async fn check_quotes(
+        &self,
+        ports: &AgentPorts,
+        author: &ReadyRole,
+        check: Arc<dyn NativeCheck>,
+        work: WorkView,
+    ) -> Result<CheckVerdict, NativeError> {
+        let body = work.body.clone();
+        let pages = cited_pages(ports, &self.task.pages, body.bytes()).await?;
+        let checking = with_sources_blocking(ports, move |documents| {
+            let sources = CitedSources {
+                documents,
+                spec: &work.spec,
+                pages: &pages,
+                unverified: OnceLock::new(),
+            };
+            check
+                .check(&work, &sources)
+                .map(|verdict| (verdict, sources.unverified.into_inner()))
+        });
+        Ok(match checking.await?? {
+            (verdict, Some(path)) if verdict.accepted() => {
+                let _ = self.warning.set(TaskWarning::QuotationUnverified(path));
+                // An unread quotation is no evidence for a lesson.
+                CheckVerdict::default()
+            }
+            (verdict, _) if verdict == CheckVerdict::default() && !ports.roles.is_v1() => {
+                self.judge_unquoted(author, &body)
+            }
+            (verdict, _) => verdict,
+        })
     }
 
     /// Decides the `quotes` check for work that contains no quotation. If an earlier round failed that check, the work may be

@@ -42,12 +42,14 @@ use shell::StepAgent;
 use state::AgentMessage;
 
 use crate::agent::{AgentCommand, AgentEvent, AgentFailure, AgentKey, AgentReport};
+use crate::attachments::AgentAttachments;
 use crate::blackboard::BlackboardHandle;
 use crate::executor::ExecutorHandle;
 use crate::gate::{CallOrigin, Gate};
 use crate::inbox::TaskInbox;
 use crate::program_loop::ReplayLog;
 use crate::prompts::Prompts;
+use crate::shapes::cards::RoleRouter;
 use crate::step_loop::StepReplay;
 use crate::workspace::JobWorkspace;
 
@@ -113,6 +115,8 @@ pub struct AgentPorts {
     pub clock: Arc<dyn Clock>,
     /// The documents that the job may read.
     pub sources: SourcesRef,
+    /// Finds the role for a delegation with `needs`.
+    pub router: Arc<dyn RoleRouter>,
     /// The job's workspace, if it has one.
     pub workspace: Option<Arc<JobWorkspace>>,
     /// The parent job's recorded steps, if this job is a fork.
@@ -163,6 +167,11 @@ pub struct AgentArguments {
 
 /// The role-specific part of an agent: it prepares the work and turns an answer into a result.
 pub trait Behavior: Send + Sync {
+    /// Returns the agent's attachments, if its model may be shown any.
+    fn attachments(&self) -> Option<Arc<AgentAttachments>> {
+        None
+    }
+
     /// If an SDK worker runs the task, returns a future that waits for one. The agent awaits this before it acquires its
     /// slot, so the task holds no slot while it waits.
     fn wait_for_worker<'a>(

@@ -40,6 +40,7 @@ use serde_json::Value;
 
 use crate::agent::AgentEvent;
 use crate::answer::{self, text_calls};
+use crate::attachments::AgentAttachments;
 use crate::default_composer::composer_for_role;
 use crate::gate::CallOrigin;
 use crate::inbox::Listener;
@@ -55,6 +56,7 @@ pub use rejected_work::RejectedWork;
 
 mod call;
 mod coding_agent;
+mod images;
 mod peers;
 pub(crate) mod program;
 mod rejected_work;
@@ -155,7 +157,9 @@ pub struct WorkerBehavior {
     /// The documents that the agent has at least partly seen through its tools.
     opened: Mutex<BTreeSet<String>>,
     repairs: Mutex<repairs::ToolRepairs>,
-    /// Set if a peer's statement was truncated.
+    /// Set during preparation if a model runs the task and the job uses images.
+    attachments: OnceLock<Arc<AgentAttachments>>,
+    /// Set if the agent is not shown all of its input.
     warning: OnceLock<TaskWarning>,
     /// The SDK worker that has leased the task. Taken during preparation.
     listener: Mutex<Option<Listener>>,
@@ -312,6 +316,7 @@ impl Behavior for WorkerBehavior {
                     program.begin.task.instructions.clone_from(&node.instructions);
                 }
                 gather(Vec::new());
+                self.warn_of_unattached_files(ports).await?;
                 return Ok(started);
             }
             let earlier = match &self.task.rejected_work {
@@ -323,6 +328,7 @@ impl Behavior for WorkerBehavior {
                 .await?;
             let order = order
                 .with_earlier_turns(earlier)
+                .with_attachments(Box::pin(self.attach_files(ports)).await?)
                 .with_window_limit(&*ports.models)
                 .with_degradation(self.task.degradation);
             let prompts = order.into_prompts()?;
@@ -402,6 +408,10 @@ impl Behavior for WorkerBehavior {
         self.workspace.get().cloned()
     }
 
+    fn attachments(&self) -> Option<Arc<AgentAttachments>> {
+        self.attachments.get().cloned()
+    }
+
     fn warning(&self) -> Option<TaskWarning> {
         self.warning.get().cloned()
     }
@@ -461,6 +471,7 @@ impl WorkerBehavior {
             site: OnceLock::new(),
             opened: Mutex::default(),
             repairs: Mutex::default(),
+            attachments: OnceLock::new(),
             warning: OnceLock::new(),
             listener: Mutex::default(),
             correction: None,

@@ -18,6 +18,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use actor_tree::NodeVitals;
+use anthill_actors::attachments::no_vision_message;
 use anthill_actors::executor::{ExecutorArguments, ExecutorHandle};
 use anthill_actors::gate::{Gate, GateStatus};
 use anthill_actors::lead_tools;
@@ -32,6 +33,7 @@ use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::provenance::Provenance;
 use anthill_contracts::job::spec::{JobSpec, Shape};
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::job::web::{WEB_LABEL, WEB_TOOLS};
 use anthill_contracts::knowledge::signal::GuardMode;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::gateway::WorkerDirectory;
@@ -44,6 +46,7 @@ use anthill_contracts::ports::sources::{InputSources, SourceError, SourcesRef};
 use anthill_contracts::ports::store::{JobRow, Store};
 use anthill_contracts::ports::tool::{ToolSpec, Toolbox};
 use anthill_knowledge::guards::GuardRegistry;
+use anthill_knowledge::similarity::CardEmbedder;
 use anthill_knowledge::{ArchiveClient, BuiltinSignal, KnowledgeArguments, KnowledgeHandle, Params};
 use anthill_otp::child_spec::{ChildSpec, SupervisorSpec};
 use anthill_otp::names::NameRegistry;
@@ -56,6 +59,7 @@ use tracing::info;
 
 use crate::lead::shell::{ControlRequest, LeadArguments, LeadServices, NoSources, NodePorts};
 use crate::outages::Outages;
+use crate::submission_choices::NodeRouter;
 use crate::vitals::Vitals;
 use crate::watch::{JobEnd, JobProgress, JobWatch};
 use crate::{forecast, tenant};
@@ -296,6 +300,18 @@ impl Node {
         run.ok_or_else(|| defect("the job did not start"))
     }
 
+    /// Labels a job whose roles have web tools, if the operator has turned the web on and the job does not say otherwise.
+    fn with_web_default(&self, mut spec: Arc<JobSpec>, roles: &Roles) -> Arc<JobSpec> {
+        let mut tools = roles.bundle().roles.values().flat_map(|role| &role.tools);
+        if self.arguments.toolbox.is_web_on() && tools.any(|tool| WEB_TOOLS.contains(&&**tool)) {
+            Arc::make_mut(&mut spec)
+                .labels
+                .entry(WEB_LABEL.to_owned())
+                .or_insert_with(|| "true".to_owned());
+        }
+        spec
+    }
+
     /// Like [`Self::submit_with`], but the job may start later, in which case this returns `None`. A plain model call
     /// always starts immediately.
     pub async fn accept(
@@ -324,6 +340,7 @@ impl Node {
             Box::pin(self.choose(spec, bundle)).await?
         };
         self.check_models(&spec, &bundle.roles)?;
+        let spec = self.with_web_default(spec, &bundle.roles);
         if job_id.is_call() {
             return self.start_call(job_id, spec, &bundle).await.map(Some);
         }
@@ -698,6 +715,16 @@ impl Node {
         }
         let opinion = spec.review.model.iter().filter(|_| spec.review.opinion);
         let workers = spec.models(asking.iter().map(|role| &role.spec));
+        let sees = |model: &&ModelName| {
+            self.arguments
+                .models
+                .provider(model)
+                .map_or(true, |provider| provider.has_vision(model))
+        };
+        if spec.uses_images() && !workers.iter().any(sees) {
+            let model = spec.default_model(asking.first().map(|role| &*role.spec));
+            return Err(UserError::new(&codes::SPEC_VALUE, no_vision_message(model)));
+        }
         for model in workers.into_iter().chain(opinion) {
             let provider = self.arguments.models.provider(model)?;
             if spec.budget.usd.is_some() && provider.price(model).is_none() {
@@ -752,6 +779,12 @@ fn lead_services(
             bundles: BundleCache::new(&arguments.bundles, Arc::clone(&tools))?,
             tools,
             toolbox: Arc::clone(&arguments.toolbox),
+            router: Arc::new(NodeRouter {
+                models: Arc::clone(&arguments.models),
+                gate: arguments.gate.clone(),
+                knowledge: knowledge.clone(),
+                embedder: arguments.embedder.clone().map(CardEmbedder::new),
+            }),
         },
     })
 }

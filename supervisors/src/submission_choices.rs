@@ -23,11 +23,14 @@ use anthill_contracts::ports::gateway::WorkerRole;
 use anthill_contracts::ports::model::Models;
 use anthill_contracts::ports::policy::Rules;
 use anthill_knowledge::KnowledgeHandle;
+use anthill_knowledge::similarity::CardEmbedder;
 
 use crate::lead::machine::InputListing;
 
 mod roles;
 mod shape;
+
+pub(crate) use roles::NodeRouter;
 
 /// The input and output tokens assumed for one call until an option has been measured.
 const TYPICAL_CALL_TOKENS: [f64; 2] = [1500.0, 500.0];
@@ -48,6 +51,8 @@ pub struct Chooser<'a> {
     pub workers: &'a [WorkerRole],
     /// The source of measured outcomes, if available.
     pub knowledge: Option<&'a KnowledgeHandle>,
+    /// Compares needs with cards by meaning, if there is an embedding model.
+    pub embedder: Option<&'a CardEmbedder>,
 }
 
 /// A job's spec and bundle with all choices applied.

@@ -8,6 +8,7 @@ use anthill_actors::memo::row_context_digest;
 use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::UserError;
+use anthill_contracts::job::attachment::{IMAGES_REMEDY, is_image_path};
 use anthill_contracts::job::bundle::{CLAIM_TOOL, EVERY_TOOL, RoleRunner};
 use anthill_contracts::job::plan::ITEMS_MAX;
 use anthill_contracts::job::rows::{OutputField, RowLayout, RowPlacement, RowsSpec, StoredTable};
@@ -15,7 +16,7 @@ use anthill_contracts::job::spec::{InputSpec, JobSpec};
 use anthill_contracts::job::table::{
     BatchBuilder, TableCell, TableHeader, TableRequest, TableRow, invalid_table,
 };
-use anthill_contracts::job::wait::LEAD_TOOLS;
+use anthill_contracts::job::wait::is_lead_tool;
 use anthill_contracts::ports::policy::Rules;
 use anthill_contracts::ports::sources::{DocumentListing, SourceError, SourcesRef};
 use anthill_contracts::ports::tool::ToolRun;
@@ -126,6 +127,14 @@ impl TableLoader<'_> {
         }
         for body in &bodies {
             let rows = TableRow::all_in(body)?;
+            if table.batches.is_empty() && !spec.uses_images() && role.is_model() {
+                let RowLayout { shown, header, .. } = &mut table.layout;
+                let has_images =
+                    |column: usize| rows.iter().any(|row| is_image_path(row.cell(column).text()));
+                header.warnings.extend(shown.iter().find(|(_, column)| has_images(*column)).map(|(name, _)| {
+                    format!("the column `{name}` names images, but the model sees only their names; {IMAGES_REMEDY}")
+                }));
+            }
             table.batches.push((body.digest(), rows.len() as u64));
             for (name, column) in &table.layout.shown {
                 table.shown_bytes += rows
@@ -165,7 +174,7 @@ impl TableLoader<'_> {
         let needs_lead = |name: &str| {
             !role.is_model()
                 || [EVERY_TOOL, CLAIM_TOOL].contains(&name)
-                || LEAD_TOOLS.contains(&name)
+                || is_lead_tool(name)
                 || self.rules.may_apply(name)
                 || own
                     .get(name)

@@ -30,12 +30,12 @@ pub(super) const TASK_DEADLINE: Duration = Duration::from_secs(1);
 
 /// Maximum number of bytes of a text that are embedded. Typical sentence models read 512 tokens, and some servers
 /// reject longer texts.
-const TEXT_BYTES_MAX: usize = 1536;
+pub(super) const TEXT_BYTES_MAX: usize = 1536;
 
 /// The timeout for embedding a batch of signals.
-const BATCH_DEADLINE: Duration = Duration::from_mins(1);
+pub(super) const BATCH_DEADLINE: Duration = Duration::from_mins(1);
 
-const BATCH_MAX: usize = 64;
+pub(super) const BATCH_MAX: usize = 64;
 
 /// Embeds a task's text. Returns `None` if the embedder fails or times out, or if the agent cannot read text lessons.
 pub(super) async fn embed_task(embedder: &dyn Embedder, ask: &RecallRequest) -> Option<Vector> {
@@ -68,7 +68,7 @@ pub(super) async fn embed_text(embedder: &dyn Embedder, tenant: &TenantId, text:
 }
 
 /// Checks that a response has one usable vector per text.
-fn validate_vectors(
+pub(super) fn validate_vectors(
     answer: Result<Vec<Vec<i8>>, KnowledgeError>,
     texts: usize,
 ) -> Result<Vec<Vector>, KnowledgeError> {

@@ -61,6 +61,7 @@ mod receipt_cache;
 mod receipts;
 mod replication;
 mod run_request;
+pub mod similarity;
 mod snapshots;
 mod usage;
 mod verdicts;

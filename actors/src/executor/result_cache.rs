@@ -72,7 +72,7 @@ pub(super) fn cache_key(context: &ToolContext, call: &mut ToolCall) -> Option<Di
         canonical_json(&call.args).as_bytes(),
         // Without the tenant, a fast reply would reveal that another tenant has made the same call.
         context.setting.tenant.as_str().as_bytes(),
-        &[u8::from(context.needs_whole)],
+        &[context.needs_whole, context.accepts_images()].map(u8::from),
     ]))
 }
 

@@ -10,12 +10,14 @@ use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ModelName, is_name};
+use anthill_contracts::job::attachment::IMAGES_LABEL;
 use anthill_contracts::job::budget::Dimension;
 use anthill_contracts::job::bundle::{Bundle, EVERY_TOOL, RoleRunner};
 use anthill_contracts::job::choice::ADVISED;
 use anthill_contracts::job::coding_agent::login_variable;
 use anthill_contracts::job::plan::{Plan, PlanNode};
 use anthill_contracts::job::spec::{InputSpec, JobSpec, ReviewSpec, RoutingSpec, Shape, WorkSpec};
+use anthill_contracts::job::web::WEB_LABEL;
 use anthill_contracts::ports::conversations::check_label;
 use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::model::ToolChoice;
@@ -119,6 +121,16 @@ fn validate_labels(spec: &JobSpec) -> Result<(), UserError> {
         return Err(invalid_value(
             "labels: use at most 32 names, each of 1 to 63 characters of a-z, 0-9, - and _",
         ));
+    }
+    let is_invalid = |name: &&str| {
+        spec.labels
+            .get(*name)
+            .is_some_and(|value| !["true", "false"].contains(&&**value))
+    };
+    if let Some(name) = [IMAGES_LABEL, WEB_LABEL].into_iter().find(is_invalid) {
+        return Err(invalid_value(format!(
+            "invalid label `{name}`: expected `true` or `false`"
+        )));
     }
     let mut texts = spec.user.iter().chain(spec.labels.values());
     texts.try_for_each(|text| check_label("user or label", text))
@@ -291,6 +303,16 @@ fn validate_inputs(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
         return Err(invalid_value(format!(
             "the role `{}` names the column `{}`: give it a table with `--rows FILE`",
             role.name, role.spec.columns[0]
+        )));
+    }
+    let mut used = plans
+        .iter()
+        .flat_map(Plan::iter)
+        .filter_map(|node| roles.get(node.role.as_ref()?));
+    if let Some(role) = used.find(|role| spec.uses_images() && role.spec.compose.is_some()) {
+        return Err(invalid_value(format!(
+            "the role `{}` works only on text, so this job cannot use images: run an agent file with `read_file` instead",
+            role.name
         )));
     }
     if spec.inputs.is_empty() && reads && spec.rows.is_none() {

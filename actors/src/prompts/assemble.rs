@@ -212,6 +212,7 @@ impl Prompts {
         warnings
             .into_iter()
             .filter_map(|(warning, applies)| applies.then_some(warning))
+            .chain(turns.iter().find_map(turns::unseen_image))
             .collect()
     }
 
@@ -291,7 +292,8 @@ fn system_prompt(order: &WorkOrder, first_turn: &str) -> Result<String, NotReady
     if roles.is_v1() {
         return Ok(system);
     }
-    let has_data = Pager::is_needed(order) || !order.material.pieces.is_empty();
+    let has_data =
+        Pager::is_needed(order) || !order.material.pieces.is_empty() || !order.attachments.is_empty();
     let sections = [
         has_data.then(|| roles.fragment("rules")).transpose()?,
         order

@@ -17,7 +17,7 @@ use serde_json::Value as Json;
 use super::history::ChatHistory;
 use super::pages::{INPUT_STEP, Pager};
 use super::turns::{self, DraftMessage};
-use super::{PromptManifest, PromptPart, WorkOrder, body, fence, signals};
+use super::{PromptManifest, PromptPart, WorkOrder, body, fence, images, signals};
 use crate::default_composer::{DOCUMENT_KEY, ROW_KEY};
 
 /// A provider's token overhead per message.
@@ -383,20 +383,26 @@ impl<'a> RequestDraft<'a> {
             .map_or_else(|| opening.shared_bytes(), ChatHistory::shared_bytes);
         let history = history.unwrap_or_default();
         first.insert_str(0, &history.preface);
-        let mut later = self.later.into_iter().map(|drafted| drafted.message);
-        for message in later.by_ref().take(self.folded) {
-            turns::append_recap(&message, &mut first);
+        let mut later = self.later.into_iter();
+        let mut files = order.attachments.clone();
+        for drafted in later.by_ref().take(self.folded) {
+            turns::append_recap(&drafted.message, &mut first);
+            files.extend(
+                drafted
+                    .attachments
+                    .into_iter()
+                    .map(|file| (format!("the file {:.11}", file.digest.to_string()), file)),
+            );
         }
+        let mut messages = history.messages;
+        messages.push(Message::user(first));
+        images::attach_input(&mut messages, &files);
+        messages.extend(images::with_result_files(later));
         ModelRequest {
             raw: None,
             model: order.model.clone(),
             system: opening.system.clone(),
-            messages: history
-                .messages
-                .into_iter()
-                .chain([Message::user(first)])
-                .chain(later)
-                .collect(),
+            messages,
             tools: order.tools.clone(),
             answer_schema: order
                 .contract(self.is_revising)

@@ -11,6 +11,7 @@ use anthill_contracts::id::ModelName;
 use anthill_contracts::job::bundle::CLAIM_TOOL;
 use anthill_contracts::job::conversation::CONVERSATION_TOOLS;
 use anthill_contracts::job::wait::EXPAND;
+use anthill_contracts::job::web::WEB_FETCH;
 use anthill_contracts::job::workspace::BASH;
 use anthill_contracts::ports::model::Models;
 use anthill_contracts::ports::tool::{EffectClass, ToolCall, ToolOutput, ToolSpec};
@@ -167,7 +168,7 @@ impl Pager {
             let results = || {
                 batch.iter().filter_map(|turn| match turn {
                     ConversationTurn::Tool { seq, call, output } => {
-                        let bytes_max = if own.contains_key(&call.tool) {
+                        let bytes_max = if own.contains_key(&call.tool) || call.tool == WEB_FETCH {
                             PAGE_BYTES_MAX
                         } else {
                             usize::MAX

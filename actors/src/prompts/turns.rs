@@ -5,8 +5,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use anthill_bundle::roles::Roles;
 use anthill_contracts::job::artifact::Violation;
+use anthill_contracts::job::attachment::{Attachment, IMAGES_REMEDY, OMITTED_IMAGE, is_attachment_path};
 use anthill_contracts::job::conversation::DEFERRED;
-use anthill_contracts::job::document::Passage;
+use anthill_contracts::job::document::{Passage, SkipReason};
+use anthill_contracts::job::prompts::TaskWarning;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::{Message, ModelReply, ModelRequest};
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput, ToolRun, json_bytes};
@@ -16,6 +18,7 @@ use minijinja::{Value, context};
 use super::pages::{Pager, Pages, TAKE_NOTES};
 use super::{ConversationTurn, fence};
 use crate::answer::text_calls;
+use crate::attachments::NOT_SHOWN_PREFIX;
 
 /// Maximum number of violations shown to a model at once.
 const VIOLATIONS_MAX: usize = 24;
@@ -45,6 +48,8 @@ pub(super) struct DraftMessage {
     pub(super) name: String,
     /// The passages that a tool result contains.
     pub(super) passages: Vec<Passage>,
+    /// The files of a tool result.
+    pub(super) attachments: Vec<Attachment>,
     /// Whether this is a tool result, which may be dropped.
     pub(super) is_result: bool,
     /// Whether the content was dropped.
@@ -61,6 +66,7 @@ impl DraftMessage {
             message,
             name: name.into(),
             passages: Vec::new(),
+            attachments: Vec::new(),
             is_result: false,
             is_dropped: false,
             is_unread: false,
@@ -74,6 +80,7 @@ impl DraftMessage {
             *text = std::mem::take(&mut self.placeholder);
         }
         self.passages.clear();
+        self.attachments.clear();
         self.is_dropped = true;
     }
 
@@ -86,8 +93,15 @@ impl DraftMessage {
 
     /// Returns the size that counts toward the token limit, including tool calls.
     pub(super) fn bytes(&self) -> usize {
+        let tokens: u64 = self
+            .attachments
+            .iter()
+            .map(|each| each.size.typical_tokens())
+            .sum();
         match &self.message {
-            Message::User { text, .. } | Message::Tool { text, .. } => text.len(),
+            Message::User { text, .. } | Message::Tool { text, .. } => {
+                text.len() + usize::try_from(tokens * 4).unwrap_or(0)
+            }
             Message::Assistant {
                 text,
                 tool_calls,
@@ -300,6 +314,7 @@ impl TurnWriter<'_> {
             .filter(|passage| is_whole || shown.contains(&passage.text));
         DraftMessage {
             passages: passages.cloned().collect(),
+            attachments: Attachment::in_output(output).collect(),
             is_result: true,
             placeholder: format!(
                 "[a result of {} bytes was left out to keep the prompt short; {outcome}{advice}]{read_on}",
@@ -315,6 +330,28 @@ impl TurnWriter<'_> {
             )
         }
     }
+}
+
+/// Returns the warning for a tool result whose image the model did not see.
+pub(super) fn unseen_image(turn: &ConversationTurn) -> Option<TaskWarning> {
+    let ConversationTurn::Tool { call, output, .. } = turn else {
+        return None;
+    };
+    let refusal = output
+        .text
+        .lines()
+        .find_map(|line| line.strip_prefix(NOT_SHOWN_PREFIX));
+    let is_unread = !output.ok
+        && call.tool == "read_file"
+        && call.args["path"].as_str().is_some_and(is_attachment_path)
+        && [SkipReason::Binary, SkipReason::Scanned]
+            .iter()
+            .any(|reason| output.text.ends_with(reason.description()));
+    let is_off = is_unread || output.text.lines().any(|line| line == OMITTED_IMAGE);
+    let reason = refusal.map(|reason| shorten(reason.trim_end_matches(']'), 200));
+    reason
+        .or_else(|| is_off.then(|| IMAGES_REMEDY.to_owned()))
+        .map(TaskWarning::ImageUnseen)
 }
 
 /// Whether a rejection concerns an answer's content rather than its format.

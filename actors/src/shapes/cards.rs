@@ -1,6 +1,6 @@
 //! Finds the roles whose capability cards meet a plan node's needs.
 //!
-//! Similarity is the fraction of the needs' words that a card contains, with rare words weighted higher. All cards are
+//! Without an embedding model, similarity is the fraction of the needs' words that a card contains, with rare words weighted higher. All cards are
 //! scanned, but a Bloom filter avoids most lookups and only the best cards are sorted.
 
 use std::cmp::Reverse;
@@ -8,15 +8,36 @@ use std::collections::BinaryHeap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
+use anthill_bundle::roles::Roles;
 use anthill_contracts::job::bundle::{RoleRunner, RoleSpec};
+use anthill_contracts::job::choice::SubmissionChoice;
 use anthill_contracts::job::shape::{Card, Needs};
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::ports::policy::Rules;
 use anthill_text::word::Language;
+use futures::future::BoxFuture;
 
 /// Maximum number of roles on a shortlist, and also of rejected roles that are reported.
 pub const SHORTLIST_MAX: usize = 8;
 
 /// A role is shortlisted only if its similarity score is at least this fraction of the best score.
 const SIMILARITY_RATIO_MIN: f64 = 0.8;
+
+/// The lowest similarity, by words or by meaning, at which a role is considered.
+pub const SIMILARITY_MIN: f64 = 0.15;
+
+/// Ranks the roles for a delegation that names its needs.
+pub trait RoleRouter: Send + Sync {
+    /// Ranks the delegates of `delegator`. An error is a message for the agent.
+    fn route<'a>(
+        &'a self,
+        spec: &'a JobSpec,
+        roles: &'a Roles,
+        rules: &'a dyn Rules,
+        delegator: &'a str,
+        needs: &'a str,
+    ) -> BoxFuture<'a, Result<SubmissionChoice, String>>;
+}
 
 /// The size of a card's Bloom filter in 64-bit words. With 25 terms, the false positive rate is 5%.
 const FILTER_WORDS: usize = 8;
@@ -62,6 +83,18 @@ impl RoleCard {
         }
     }
 
+    /// Returns the text that an embedding model compares.
+    pub fn text(&self) -> String {
+        let name = self.name.replace(['-', '_'], " ");
+        let parts = [name, self.role.description.clone(), self.card.tags.join(", ")];
+        let mut parts = parts
+            .into_iter()
+            .filter(|part| !part.is_empty())
+            .collect::<Vec<_>>();
+        parts.dedup_by(|one, other| one.eq_ignore_ascii_case(other));
+        parts.join(". ")
+    }
+
     fn has_term(&self, term: u64) -> bool {
         let (word, bit) = filter_position(term);
         self.filter[word] & bit != 0 && self.terms.binary_search(&term).is_ok()
@@ -98,14 +131,18 @@ pub struct Shortlist<'a> {
 
 /// Returns the most similar roles that pass all filters. `gate` returns the reason why a role may not take
 /// the work. It is called in order of similarity, until the lists of admitted and rejected roles are
-/// complete.
+/// complete. `by_meaning` has each card's similarity if there is an embedding model.
 pub fn shortlist<'a>(
     cards: &'a [RoleCard],
+    by_meaning: Option<Vec<f64>>,
     needs: &Needs,
     gate: impl Fn(&RoleCard) -> Option<String>,
 ) -> Shortlist<'a> {
     // Non-negative floats have the same order as their bit patterns.
-    let bits = similarities(cards, &needs.about).into_iter().map(f64::to_bits);
+    let similarities = by_meaning.unwrap_or_else(|| similarities(cards, &needs.about));
+    let bits = similarities
+        .into_iter()
+        .map(|similarity| if similarity > 0.0 { similarity.to_bits() } else { 0 });
     let mut ranked: BinaryHeap<_> = bits.zip((0..).map(Reverse)).collect();
     let has_other_needs = !needs.tags.is_empty() || !needs.tools.is_empty();
     let mut list = Shortlist::default();
@@ -115,7 +152,7 @@ pub fn shortlist<'a>(
         let card: &RoleCard = &cards[place];
         let is_out = list.admitted.len() == SHORTLIST_MAX
             || best.is_some_and(|best| similarity < best * SIMILARITY_RATIO_MIN)
-            || similarity == 0.0 && !has_other_needs;
+            || similarity < SIMILARITY_MIN && !has_other_needs;
         if is_out && list.rejected.len() == SHORTLIST_MAX {
             break;
         }
@@ -153,7 +190,13 @@ fn similarities(cards: &[RoleCard], about: &str) -> Vec<f64> {
         if wanted.is_empty() {
             1.0
         } else {
-            found.fold(0.0, |sum, (_, weight)| sum + weight) / total
+            // One shared word of many is often chance.
+            let factor = if mask.is_power_of_two() && wanted.len() > 3 {
+                0.5
+            } else {
+                1.0
+            };
+            factor * found.fold(0.0, |sum, (_, weight)| sum + weight) / total
         }
     };
     masks.into_iter().map(share).collect()

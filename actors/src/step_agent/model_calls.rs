@@ -7,6 +7,7 @@ use anthill_contracts::codes;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ModelName, StepId, TaskId};
+use anthill_contracts::job::attachment::Attachment;
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::failures::FailureSummary;
 use anthill_contracts::job::spec::JobSpec;
@@ -29,6 +30,7 @@ use super::model_attempt::{ModelAttempt, ModelAttemptContext};
 use super::recording::Recording;
 use super::state::{AgentMessage, AgentStage, AgentState, ModelCall, json_blob};
 use crate::agent::{AgentEvent, AgentFailure};
+use crate::attachments::no_vision_message;
 use crate::gate::{AbortedRequest, Gate};
 use crate::program_loop::StoredReply;
 use crate::prompts::starts_new_conversation;
@@ -42,9 +44,19 @@ impl AgentState {
         request: &ModelRequest,
     ) -> Result<WorstCase, AgentFailure> {
         let provider = self.arguments.ports.models.provider(&request.model);
-        let mut worst = provider
-            .map_err(|error| model_failure(&error))?
-            .worst_case(request);
+        let provider = provider.map_err(|error| model_failure(&error))?;
+        if Attachment::in_request(request).next().is_some() && !provider.has_vision(&request.model) {
+            return Err(AgentFailure {
+                reason: ReasonCode::ModelError,
+                detail: format!(
+                    "{}: {}",
+                    codes::MODEL_UNKNOWN.id,
+                    no_vision_message(&request.model)
+                ),
+                concerns_job: true,
+            });
+        }
+        let mut worst = provider.worst_case(request);
         if !worst.priced && self.arguments.spec.budget.usd.is_some() {
             return Err(AgentFailure {
                 reason: ReasonCode::ModelError,
@@ -85,7 +97,7 @@ impl AgentState {
             .calls
             .get(&step_id)
             .ok_or("a model call was granted that was never reserved")?;
-        let sending = ModelAttempt {
+        let mut sending = ModelAttempt {
             provider,
             request: Arc::clone(&request),
             full: call.worst,
@@ -94,6 +106,7 @@ impl AgentState {
             deltas,
         };
         let cache = CacheSlot::for_request(&self.arguments, &request);
+        let attachments = self.arguments.behavior.attachments();
         let is_summary = request.hints.is_summary;
         let replied = move |reply: Result<ModelReply, ModelError>| AgentMessage::Replied {
             step_id,
@@ -104,6 +117,12 @@ impl AgentState {
             {
                 (sending.deltas)(ModelDelta::Text(reply.text.clone()));
                 return replied(Ok(reply));
+            }
+            if let Some(attachments) = attachments {
+                match attachments.resolve(&request).await {
+                    Ok(resolved) => sending.request = Arc::new(resolved),
+                    Err(failure) => return AgentMessage::Failed(failure),
+                }
             }
             match sending.send(&gate, &origin, &OnceLock::new()).await {
                 Ok(mut reply) => {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anthill_contracts::id::StepId;
+use anthill_contracts::job::attachment::Attachment;
 use anthill_contracts::job::blocker::Blocker;
 use anthill_contracts::job::budget::{Amount, Dimension};
 use anthill_contracts::job::coding_agent::{LOAD_SESSION, SAVE_SESSION};
@@ -15,6 +16,7 @@ use anthill_contracts::job::conversation::CONVERSATION_TOOLS;
 use anthill_contracts::job::failures::FailureSummary;
 use anthill_contracts::job::step::{CallDetails, StepKind, StepPhase, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::job::web::{WEB_SEARCH, WEB_TOOLS};
 use anthill_contracts::ports::model::ModelReply;
 use anthill_contracts::ports::tool::{EffectClass, ToolOutput};
 use anthill_contracts::trace::JobTrace;
@@ -26,9 +28,11 @@ use tracing::{Instrument as _, Span};
 
 use super::model_calls::{call_details, stored_reply};
 use super::state::{AgentMessage, AgentStage, AgentState, json_blob};
+use super::stored_requests::StoredRequest;
 use super::{AgentAnswer, AgentArguments, ComposeResult, PreparedWork};
 use crate::agent::{AgentCommand, AgentEvent, AgentFailure, AgentKind, AgentReport, Reservation};
 use crate::answer::text_calls;
+use crate::attachments::AgentAttachments;
 use crate::program_loop::PROGRAM_STEP_PREFIX;
 use crate::step_loop::{
     CompletedStep, LoopAction, LoopInput, NextAction, ReplyEnding, StepAction, StepExchange,
@@ -132,6 +136,9 @@ impl Actor for StepAgent {
                 AgentMessage::Blocked { obstacle, lost } => {
                     state.on_blocked(obstacle, lost).map(|()| None)?
                 }
+                AgentMessage::Failed(failure) => state
+                    .report_final(AgentEvent::Failed { failure })
+                    .map(|()| None)?,
                 AgentMessage::NotStarted => {
                     let failure = not_started_failure();
                     state
@@ -143,7 +150,10 @@ impl Actor for StepAgent {
                     state.report_sending(step_id, lowered).map(|()| None)?
                 }
                 AgentMessage::Replied { step_id, reply } => state.on_replied(step_id, *reply)?,
-                AgentMessage::ToolEnded { step_id, output } => match state.fetch_steering(step_id, output) {
+                AgentMessage::ToolEnded { step_id, output } => match state
+                    .extract_files(step_id, output)
+                    .and_then(|output| state.fetch_steering(step_id, output))
+                {
                     Some(output) => state.on_tool_ended(step_id, output.into())?,
                     None => None,
                 },
@@ -234,6 +244,23 @@ impl AgentState {
             AgentCommand::Durable(step_id) => LoopInput::Durable(step_id),
         };
         Ok(self.advance(input))
+    }
+
+    /// Returns a tool's output, unless it has files. Then it arrives again once they have become attachments.
+    fn extract_files(&mut self, step_id: StepId, output: Box<ToolOutput>) -> Option<Box<ToolOutput>> {
+        let Some(attachments) = self
+            .arguments
+            .behavior
+            .attachments()
+            .filter(|_| AgentAttachments::has_files(&output))
+        else {
+            return Some(output);
+        };
+        self.spawn(self.arguments.span.clone(), async move {
+            let output = Box::new(attachments.extract_files(*output).await);
+            AgentMessage::ToolEnded { step_id, output }
+        });
+        None
     }
 
     fn on_tool_ended(
@@ -397,7 +424,9 @@ impl AgentState {
             return false;
         };
         let own = self.arguments.ports.roles.own_tools();
-        !own.tools.contains_key(&call.tool) && self.tool_call_cost(&call.tool).search_steps > 0
+        !own.tools.contains_key(&call.tool)
+            && !WEB_TOOLS.contains(&&*call.tool)
+            && self.tool_call_cost(&call.tool).search_steps > 0
     }
 
     fn tool_call_cost(&self, tool: &str) -> Amount {
@@ -479,7 +508,7 @@ impl AgentState {
         arrival: Option<(u32, u32)>,
         within: String,
     ) -> Result<(), ActorProcessingErr> {
-        let (kind, request, answer, cost) = match outcome {
+        let (kind, mut request, answer, cost) = match outcome {
             StepExchange::Model(request, reply) => {
                 let asked = self.stored_request(request)?;
                 let (kind, answer) = stored_reply(request, asked.body.digest(), reply, within)?;
@@ -509,6 +538,7 @@ impl AgentState {
                     && !is_agents_own
                     && (roles.tool(&call.tool).is_none()
                         || roles.own_tools().tools.contains_key(&call.tool)
+                        || call.tool == WEB_SEARCH
                         || CONVERSATION_TOOLS.contains(&&*call.tool));
                 let details = has_failed.then(|| CallDetails {
                     failure: Some(FailureSummary::message(&output.text)),
@@ -520,6 +550,7 @@ impl AgentState {
         if let Some(details) = details.as_mut().filter(|details| details.cache_key.is_some()) {
             details.of_program = matches!(self.stage, AgentStage::Program(_));
         }
+        self.record_attachments(outcome, &mut request);
         if mismatch.is_some() || arrival.is_some() || !request.chains.is_empty() {
             let details = details.get_or_insert_default();
             details.mismatch = mismatch;
@@ -546,6 +577,19 @@ impl AgentState {
             edit,
             next,
         })
+    }
+
+    /// Adds the attachments of a step to the blobs that are stored with its request.
+    fn record_attachments(&self, outcome: &StepExchange, stored: &mut StoredRequest) {
+        let Some(attachments) = self.arguments.behavior.attachments() else {
+            return;
+        };
+        let (digests, blobs) = match outcome {
+            StepExchange::Model(request, _) => attachments.record(Attachment::in_request(request)),
+            StepExchange::Tool(_, _, output) => attachments.record(Attachment::in_output(output)),
+        };
+        stored.chains.extend(digests);
+        stored.links.extend(blobs);
     }
 
     pub(super) fn report(&self, event: AgentEvent) -> Result<(), ActorProcessingErr> {

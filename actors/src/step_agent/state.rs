@@ -106,6 +106,8 @@ pub(super) enum AgentMessage {
         detail: String,
         process: Box<dyn Process>,
     },
+    /// A background task has failed.
+    Failed(AgentFailure),
     /// A background task has panicked.
     Panicked { detail: String },
     /// A tool call has ended, and the conversation has these steering messages for the turn.

@@ -4,15 +4,18 @@
 //! A write runs in one of the agent's own tasks, so it ends when the agent is killed and no queue can send it
 //! afterwards.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{StepId, ToolCallId};
+use anthill_contracts::job::attachment::IMAGES_LABEL;
 use anthill_contracts::job::blocker::Blocker;
 use anthill_contracts::job::bundle::CLAIM_TOOL;
 use anthill_contracts::job::protocol::StepEffect;
-use anthill_contracts::job::wait::{DELEGATE, LEAD_TOOLS};
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::wait::{DELEGATE, is_lead_tool};
 use anthill_contracts::ports::mcp::{ANSWER_PREFIX, has_answers};
 use anthill_contracts::ports::tool::{ToolCall, ToolContext, ToolOutput, ToolRun, WriteOutcome};
 use anthill_otp::mailbox::Envelope;
@@ -28,6 +31,7 @@ use super::{AgentAnswer, AgentPorts, POST_ARTIFACT, ReportSink, paging, transcri
 use crate::agent::{AgentEvent, AgentFailure, AgentKey, AgentReport};
 use crate::dispatch::{CallIntent, CallOrder, DeclaredStep, edit_note};
 use crate::gate::CallOrigin;
+use crate::lead_tools::delegation_needs;
 use crate::prompts::v1;
 use crate::{claims, metrics};
 
@@ -59,9 +63,8 @@ impl AgentState {
             .then(|| self.reject_if_not_offered(&call.tool))
             .flatten();
         let is_offered = rejection.is_none() && declared_step.is_none();
-        let is_for_lead = is_offered && own.is_none() && LEAD_TOOLS.contains(&call.tool.as_str());
-        let rejection =
-            rejection.or_else(|| (is_of_server && has_answers(&call.args)).then(forged_answer_error));
+        let is_for_lead = is_offered && own.is_none() && is_lead_tool(&call.tool);
+        let rejection = rejection.or_else(|| forged_answer_error(&call).filter(|_| is_of_server));
         let task_id = self.arguments.key.task_id;
         let span = debug_span!(parent: &self.arguments.span, "execute_tool", %task_id, %step_id, tool_call_id = %call_id, tool = call.tool);
         if let AgentStage::Model(machine) = &self.stage
@@ -105,7 +108,6 @@ impl AgentState {
         };
         // MCP calls always go through the lead, because the server may ask a person a question, and the lead
         // holds the answer.
-
         if !writes
             && !is_of_server
             && !is_for_lead
@@ -128,6 +130,7 @@ impl AgentState {
             question: None,
             declared_step,
             loaded: None,
+            routes: BTreeMap::new(),
         });
         self.spawn_lead_exchange(span, caller, intent);
         Ok(())
@@ -157,10 +160,12 @@ impl AgentState {
             report: Arc::clone(&self.arguments.report),
             orders,
         };
+        let spec = Arc::clone(&self.arguments.spec);
         self.spawn(span, async move {
             if let Some(delegations) = delegations {
                 Arc::make_mut(&mut intent).following = delegations.gather(caller.step_id).await;
             }
+            Box::pin(caller.find_routes(&spec, &mut intent)).await;
             caller
                 .follow_orders(lead, intent)
                 .await
@@ -170,13 +175,21 @@ impl AgentState {
 
     fn tool_context(&self, step_id: StepId, call_id: ToolCallId) -> ToolContext {
         let arguments = &self.arguments;
+        let mut setting = Arc::clone(&arguments.setting);
+        if arguments.spec.uses_images()
+            && (arguments.behavior.attachments().is_some() || arguments.behavior.is_relay())
+        {
+            Arc::make_mut(&mut setting)
+                .state
+                .insert(IMAGES_LABEL.to_owned(), "true".to_owned());
+        }
         ToolContext {
             job_id: arguments.job_id,
             task_id: arguments.key.task_id,
             call_id,
             sources: Arc::clone(&arguments.ports.sources),
             workspace: arguments.behavior.workspace(),
-            setting: Arc::clone(&arguments.setting),
+            setting,
             own: Arc::clone(arguments.ports.roles.own_tools()),
             needs_whole: matches!(self.stage, AgentStage::Program(_)) && !arguments.behavior.is_relay(),
             span: Some(self.trace().step(step_id)),
@@ -250,6 +263,30 @@ struct ToolCallRunner {
 }
 
 impl ToolCallRunner {
+    /// Ranks the roles for each delegation in `intent` that names its needs.
+    async fn find_routes(&self, spec: &JobSpec, intent: &mut Arc<CallIntent>) {
+        let AgentPorts {
+            router, roles, rules, ..
+        } = &self.ports;
+        if intent.refusal.is_some()
+            || intent.declared_step.is_some()
+            || roles.own_tools().tools.contains_key(DELEGATE)
+        {
+            return;
+        }
+        let calls = intent
+            .following
+            .iter()
+            .map(|(_, call)| call)
+            .chain([&*intent.call]);
+        let wanted: Vec<String> = calls.filter_map(delegation_needs).map(str::to_owned).collect();
+        for needs in wanted {
+            let delegator = self.origin.role.as_deref().unwrap_or_default();
+            let route = router.route(spec, roles, &**rules, delegator, &needs).await;
+            Arc::make_mut(intent).routes.insert(needs, route);
+        }
+    }
+
     /// Follows the lead's orders until one ends the exchange.
     async fn follow_orders(
         self,
@@ -492,8 +529,10 @@ fn tool_ended(step_id: StepId, output: ToolOutput) -> AgentMessage {
     }
 }
 
-fn forged_answer_error() -> ToolOutput {
-    ToolOutput::failure(format!(
-        "only a person may set arguments named `{ANSWER_PREFIX}...`"
-    ))
+fn forged_answer_error(call: &ToolCall) -> Option<ToolOutput> {
+    has_answers(&call.args).then(|| {
+        ToolOutput::failure(format!(
+            "only a person may set arguments named `{ANSWER_PREFIX}...`"
+        ))
+    })
 }

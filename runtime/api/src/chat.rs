@@ -6,14 +6,17 @@ use std::sync::Arc;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
+use anthill_contracts::job::attachment::COUNT_MAX;
 use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::ports::conversations::{
     ChatTokenRequest, ConversationEntry, ConversationEvent, ConversationRow, Conversations, EntryQuery,
     Feedback, IfBusy, MessageSource, NewMessage, check_label,
 };
+use anthill_contracts::ports::services::Uploads;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -21,6 +24,7 @@ use serde_json::{Value, json};
 use crate::events::Stopping;
 use crate::extract::{InBody, InPath, InQuery};
 use crate::problem::Problem;
+use crate::uploads::attach_file;
 
 mod chunks;
 
@@ -30,12 +34,22 @@ const PAGE_ENTRIES: u64 = 1024;
 /// A message that was sent without an ID gets this prefix and its `seq` as its ID.
 const MESSAGE_ID_PREFIX: &str = "message-";
 
+const ATTACHMENT_TYPES: [&str; 6] = [
+    "image/png",
+    "image/jpeg",
+    "image/webp",
+    "image/gif",
+    "image/bmp",
+    "application/pdf",
+];
+
 /// The end user who holds a chat token.
 pub(crate) struct EndUser {
     pub(crate) conversations: Arc<dyn Conversations>,
     /// The conversations service with the `viewer` role, used for feedback. A viewer's verdict counts as end-user feedback,
     /// which never replaces a verdict from another source.
     pub(crate) as_viewer: Arc<dyn Conversations>,
+    pub(crate) uploads: Arc<dyn Uploads>,
     pub(crate) terms: ChatTokenRequest,
 }
 
@@ -149,6 +163,49 @@ impl EndUser {
         }
     }
 
+    /// Returns the text of a message's parts. A file is uploaded, and becomes the line that attaches it.
+    async fn message_text(&self, parts: &[Value]) -> Result<String, Problem> {
+        if parts.iter().filter(|part| part["type"] == "file").count() > COUNT_MAX {
+            return Err(invalid_request(&format!(
+                "a message can have at most {COUNT_MAX} attachments"
+            )));
+        }
+        let mut lines = Vec::new();
+        for part in parts {
+            if let Some(text) = part["text"].as_str().filter(|_| part["type"] == "text") {
+                lines.push(text.to_owned());
+                continue;
+            }
+            if part["type"] != "file" || !self.terms.settings.job.uses_images() {
+                return Err(invalid_request(
+                    "a message can have only text: remove its attachments",
+                ));
+            }
+            let is_supported = |(head, _): &(&str, &str)| {
+                ATTACHMENT_TYPES
+                    .iter()
+                    .any(|kind| head.strip_prefix("data:") == Some(kind))
+            };
+            let data = part["url"]
+                .as_str()
+                .and_then(|url| url.split_once(";base64,"))
+                .filter(is_supported);
+            let bytes = data.and_then(|(_, data)| BASE64_STANDARD.decode(data).ok());
+            let bytes = bytes.ok_or_else(|| {
+                invalid_request(
+                    "invalid attachment: expected the `data:` URL of a PNG, JPEG, WebP, GIF, BMP or PDF file",
+                )
+            })?;
+            let name = part["filename"].as_str().unwrap_or_default();
+            lines.push(
+                attach_file(&*self.uploads, name, bytes)
+                    .await
+                    .map_err(conceal_cause)?,
+            );
+        }
+        Ok(lines.join("\n"))
+    }
+
     async fn stream_reply(&self, key: String, to: u64, stopping: Stopping) -> Result<Response, Problem> {
         let can_withdraw = self.terms.ai_sdk.is_none_or(|version| version >= 7);
         Ok(chunks::reply_response(
@@ -174,15 +231,8 @@ async fn send(
                 "the last message must be the user's: a browser cannot approve a call or supply its result",
             )
         })?;
-    let texts: Option<Vec<&str>> = last
-        .parts
-        .iter()
-        .map(|part| part["text"].as_str().filter(|_| part["type"] == "text"))
-        .collect();
     let message = NewMessage {
-        text: texts
-            .ok_or_else(|| invalid_request("a message can have only text: remove its attachments"))?
-            .join("\n"),
+        text: user.message_text(&last.parts).await?,
         id: last.id,
         if_busy: request.if_busy,
         settings: Some(user.terms.settings.clone()),

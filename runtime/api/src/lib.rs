@@ -63,4 +63,5 @@ pub use server::{
     ApiServer, Certificate, CertificateError, Listener, ServerArguments, ServerLimits, ServerTls,
 };
 pub use tenant_limits::TenantSemaphores;
+pub use uploads::attach_file;
 pub use wire::Page;

@@ -8,6 +8,7 @@ use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, SignalId, TaskId};
+use anthill_contracts::job::attachment::Attachment;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::protocol::without_exception;
 use anthill_contracts::job::request::read_request;
@@ -22,6 +23,9 @@ use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+
+/// The name of a part whose text is a reference to an attachment.
+pub const ATTACHMENT_PART: &str = "attachment";
 
 /// Maximum number of steps on a page.
 const PAGE_STEPS: usize = 50;
@@ -192,11 +196,16 @@ impl StepParts {
         }
         for message in request.messages.iter().skip(covered.unwrap_or(0)) {
             match message {
-                Message::User { text, images } => match images.len() {
-                    0 => self.add("user", text),
-                    1 => self.add("user, with 1 image", text),
-                    count => self.add(&format!("user, with {count} images"), text),
-                },
+                Message::User { text, images } => {
+                    match images.len() {
+                        0 => self.add("user", text),
+                        1 => self.add("user, with 1 image", text),
+                        count => self.add(&format!("user, with {count} images"), text),
+                    }
+                    for attachment in images.iter().filter_map(|image| Attachment::parse(&image.data)) {
+                        self.add(ATTACHMENT_PART, &attachment.to_string());
+                    }
+                }
                 Message::Assistant { text, tool_calls, .. } => {
                     self.add("assistant", text);
                     self.add_calls(tool_calls);

@@ -4,8 +4,9 @@ use std::io;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
+use anthill_contracts::job::attachment::{FILE_BYTES_MAX, upload_name};
 use anthill_contracts::ports::identity::CallerRole;
-use anthill_contracts::ports::services::Upload;
+use anthill_contracts::ports::services::{Upload, Uploads};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::Request;
@@ -48,7 +49,7 @@ async fn upload(
     check_length(request.headers(), ARCHIVE_BYTES_MAX)?;
     let wrapping = query
         .name
-        .map(|name| tar_envelope(&name, request.headers()))
+        .map(|name| tar_envelope(&name, declared_length(request.headers())?))
         .transpose()?;
     let mut archive = limit_size(request.into_body(), ARCHIVE_BYTES_MAX);
     if let Some([start, end]) = wrapping {
@@ -60,14 +61,36 @@ async fn upload(
     Ok(Json(session.services.uploads.take(archive).await?))
 }
 
-/// Returns the bytes to put before and after a body to make it a tar archive of one file.
-fn tar_envelope(name: &str, headers: &HeaderMap) -> Result<[Vec<u8>; 2], UserError> {
-    const BLOCK: usize = 512;
-    let invalid = |message| UserError::new(&codes::REQUEST_INVALID, message);
+/// Uploads a file for a chat message, and returns the line that attaches it.
+pub async fn attach_file(uploads: &dyn Uploads, name: &str, bytes: Vec<u8>) -> Result<String, UserError> {
+    if bytes.len() > FILE_BYTES_MAX {
+        return Err(invalid(&format!(
+            "an attachment can have at most {} MiB",
+            FILE_BYTES_MAX >> 20
+        )));
+    }
+    let name = upload_name(name);
+    let [start, end] = tar_envelope(&name, bytes.len())?;
+    let upload = uploads
+        .take(stream::iter([start, bytes, end].map(Ok)).boxed())
+        .await?;
+    Ok(format!("![]({}/{name})", upload.path))
+}
+
+fn invalid(message: &str) -> UserError {
+    UserError::new(&codes::REQUEST_INVALID, message)
+}
+
+fn declared_length(headers: &HeaderMap) -> Result<usize, UserError> {
     let length = headers
         .get(CONTENT_LENGTH)
         .and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
-    let length = length.ok_or_else(|| invalid("the upload of one file needs the header `content-length`"))?;
+    length.ok_or_else(|| invalid("the upload of one file needs the header `content-length`"))
+}
+
+/// Returns the bytes to put before and after a file to make it a tar archive.
+fn tar_envelope(name: &str, length: usize) -> Result<[Vec<u8>; 2], UserError> {
+    const BLOCK: usize = 512;
     let mut header = tar::Header::new_gnu();
     header
         .set_path(name)

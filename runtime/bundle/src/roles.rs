@@ -16,7 +16,8 @@ use anthill_contracts::job::plan::{Plan, PlanNode, forbid_ask_nodes, omit_human_
 use anthill_contracts::job::prompts::PromptVersion;
 use anthill_contracts::job::shape::{SELECTION, SelectionAnswer};
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::job::wait::LEAD_TOOLS;
+use anthill_contracts::job::wait::{ASK_PERSON, LEAD_TOOLS};
+use anthill_contracts::job::web::WEB_TOOLS;
 use anthill_contracts::job::workspace::TOOLS;
 use anthill_contracts::ports::model::OpinionAnswer;
 use anthill_contracts::ports::program::{ProgramFiles, ProgramIoFormat};
@@ -319,11 +320,7 @@ impl Roles {
     /// Returns the tools that plan nodes may call.
     pub fn callable(&self) -> impl Iterator<Item = &ToolSpec> {
         let tools = self.tools.values();
-        let is_shared = |tool: &ToolSpec| {
-            tool.only_reads()
-                && !CODE_TOOLS.contains(&tool.name.as_str())
-                && !CONVERSATION_TOOLS.contains(&tool.name.as_str())
-        };
+        let is_shared = |tool: &ToolSpec| tool.only_reads() && optional_tools().all(|name| name != tool.name);
         tools.filter(move |tool| is_shared(tool) || self.bundle.tools.contains_key(&tool.name))
     }
 
@@ -557,17 +554,25 @@ fn node_tool_role(tool: &ToolSpec) -> RoleSpec {
     }
 }
 
+/// Returns the built-in tools that `*` does not grant, plan nodes cannot call, and a bundle may replace with its own.
+pub fn optional_tools<'a>() -> impl Iterator<Item = &'a str> {
+    let groups = [
+        &CODE_TOOLS[..],
+        &LEAD_TOOLS,
+        &[ASK_PERSON],
+        &CONVERSATION_TOOLS,
+        WEB_TOOLS,
+    ];
+    groups.into_iter().flatten().copied()
+}
+
 /// Returns the tools that a role must list by name, because `*` does not grant them.
 pub(crate) fn wildcard_exclusions(bundle: &Bundle) -> impl Iterator<Item = &str> {
     let writes = bundle
         .tools
         .iter()
         .filter(|(_, tool)| tool.effect.writes() || matches!(tool.run, ToolRun::SkillScript(_)));
-    let code = CODE_TOOLS
-        .into_iter()
-        .chain(LEAD_TOOLS)
-        .chain(CONVERSATION_TOOLS)
-        .filter(|name| !bundle.tools.contains_key(*name));
+    let code = optional_tools().filter(|name| !bundle.tools.contains_key(*name));
     writes
         .map(|(name, _)| name.as_str())
         .chain(code)

@@ -41,6 +41,7 @@ mod rows;
 mod run;
 mod schema;
 mod serve;
+mod switches;
 mod tenant;
 mod tool;
 mod top;

@@ -287,11 +287,12 @@ impl JobBackend {
                 .into();
         }
         let mut inputs = Vec::new();
+        let has_images = spec.uses_images();
         if !spec.inputs.is_empty() {
             let sent = generated_files::exclude_from_inputs(data_dir, spec.inputs)?;
             let archive = match spec.workspace {
                 Some(_) => admission::pack_workspace(sent),
-                None => admission::pack(sent),
+                None => admission::pack_documents(sent, has_images),
             };
             let upload = uploads.take(archive).await?;
             inputs.push(InputSpec::whole(upload.path.into()));

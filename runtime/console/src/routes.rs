@@ -6,11 +6,13 @@ use std::time::Duration;
 use anthill_api::{FrontHandler, InProcessApi, http_status, problem_response};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
+use anthill_contracts::job::attachment::stored_url;
 use axum::extract::Request;
 use axum::http::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::http::{HeaderValue, Method};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Json, body::Body};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use futures::future::BoxFuture;
 use maud::html;
 use serde_json::json;
@@ -100,6 +102,19 @@ impl FrontHandler for Console {
     }
 }
 
+/// Returns an attachment's content. Only the two image formats that attachments are stored in are shown inline.
+fn attachment_response(blob: &[u8]) -> Option<Response> {
+    let url = stored_url(blob)?;
+    let (head, data) = url.split_once(";base64,")?;
+    let (media_type, disposition) = match head {
+        "data:image/png" => ("image/png", "inline"),
+        "data:image/jpeg" => ("image/jpeg", "inline"),
+        _ => ("application/octet-stream", "attachment"),
+    };
+    let headers = [(CONTENT_TYPE, media_type), (CONTENT_DISPOSITION, disposition)];
+    Some((headers, BASE64_STANDARD.decode(data).ok()?).into_response())
+}
+
 async fn respond(site: &SiteContext, page: &str, request: Request) -> Response {
     let (path, query) = page.split_once('?').unwrap_or((page, ""));
     let query = FormFields::parse(query.as_bytes());
@@ -184,6 +199,13 @@ async fn respond_signed_in(
         visit.path.split('/').collect::<Vec<_>>().as_slice(),
     ) {
         (Method::GET, ["live"]) => live::stream(site, visit),
+        (Method::GET, ["jobs", job_id, "attachments", digest]) => {
+            let blob = visit
+                .api
+                .bytes(&format!("jobs/{job_id}/bodies/{digest}"), &[])
+                .await?;
+            attachment_response(&blob).ok_or_else(pages::not_found)
+        }
         (Method::GET, ["jobs", job_id, file @ ..]) if matches!(file, ["bodies", _] | ["table" | "eval"]) => {
             let bytes = visit
                 .api

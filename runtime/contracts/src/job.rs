@@ -1,6 +1,7 @@
 //! The data model of a job: its spec, plan and roles, its journal events, and the state that is folded from them.
 
 pub mod artifact;
+pub mod attachment;
 pub mod blocker;
 pub mod budget;
 pub mod bundle;
@@ -39,6 +40,7 @@ pub mod table;
 pub mod task;
 pub mod tool_names;
 pub mod wait;
+pub mod web;
 pub mod workspace;
 
 // Former names, for backward compatibility.

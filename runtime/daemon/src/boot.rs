@@ -285,7 +285,9 @@ pub(crate) fn build_node_arguments(
         toolbox: Arc::new(
             StandardToolbox::new()
                 .with_bundle_tools(own_tools)
-                .with_workspaces(host),
+                .with_workspaces(host)
+                .with_extractor(extractor())
+                .with_web(config::web_settings()),
         ),
         answer_tool: post_artifact_spec(),
         open_sources: {
@@ -361,7 +363,8 @@ pub fn open_sources(spec: &JobSpec, data_dir: &Path) -> Result<SourcesRef, Sourc
     // Mark the uploads as in use before the job is known to be running: a garbage collection in progress may already
     // have listed the open jobs.
     UploadFolder::mark_used(data_dir, inputs.iter().map(|input| input.path.as_path()));
-    let sources = open_inputs(&inputs, SourceLimits::from_spec(&spec.work), data_dir)?;
+    let sources =
+        open_inputs(&inputs, SourceLimits::from_spec(&spec.work), data_dir)?.with_images(spec.uses_images());
     Ok(Arc::new(match spec.workspace {
         Some(_) => sources.without_generated(own).with_ignore_files(),
         None => sources.without_generated(own),

@@ -43,7 +43,7 @@ pub use directory_entry::ServedDirectory;
 pub use fleet::{FleetConfig, parse_reachable_address};
 pub use knowledge::{KnowledgeConfig, ReflectionConfig};
 pub use live::LiveConfig;
-pub use network::NetworkConfig;
+pub use network::{NetworkConfig, web_settings};
 pub use oidc::OidcConfig;
 pub use policy::PolicyConfig;
 pub use serve::{ServeConfig, TlsConfig};

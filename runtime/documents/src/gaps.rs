@@ -43,6 +43,14 @@ impl UnreadParts {
         Self(described.collect())
     }
 
+    /// Removes the scanned parts, and returns whether there were any.
+    pub(super) fn take_scanned(&mut self) -> bool {
+        self.0
+            .extract_if(.., |(reason, _)| *reason == SkipReason::Scanned)
+            .count()
+            > 0
+    }
+
     /// Returns a `SkippedFile` for each reason, with a path such as `lease.pdf (page 3)`.
     pub(super) fn skipped<'a>(&'a self, path: &'a str) -> impl Iterator<Item = SkippedFile> + 'a {
         self.0.iter().map(move |(reason, parts)| SkippedFile {

@@ -34,6 +34,8 @@ use self::segment_window::{AdjacentText, RenderedSegment, SegmentWindow};
 use crate::workspace::tree::TreeEntryKind;
 
 pub use self::generated::GeneratedPaths;
+pub use self::images::{is_image, is_pdf};
+pub use self::page::readable_text;
 
 mod byte_search;
 mod decode;
@@ -41,8 +43,10 @@ mod extraction;
 mod format;
 mod gaps;
 mod generated;
+mod images;
 mod location;
 pub mod metrics;
+mod page;
 mod parse;
 mod quote;
 pub mod reading;
@@ -103,6 +107,7 @@ pub struct FolderSources {
     roots: InputRoots,
     limits: SourceLimits,
     extraction: Option<ExtractionStore>,
+    reads_images: bool,
     /// Mail files that an earlier release of anthill read as plain text. They are not extracted, because the
     /// job's recorded offsets refer to the raw file.
     unextracted: Mutex<HashSet<String>>,
@@ -121,6 +126,7 @@ impl FolderSources {
             roots: InputRoots::open(inputs)?,
             limits,
             extraction: None,
+            reads_images: false,
             unextracted: Mutex::default(),
             scan_cache: Mutex::new(HashMap::new()),
             cached_paths: Mutex::new(None),
@@ -164,6 +170,16 @@ impl FolderSources {
     #[must_use]
     pub fn with_extractor(mut self, extractor: Arc<dyn Extractor>, temporary: &Path) -> Self {
         self.extraction = Some(ExtractionStore::new(extractor, temporary));
+        self
+    }
+
+    /// If `is_on`, lists images and scanned PDFs as documents. Call it after [`Self::with_extractor`].
+    #[must_use]
+    pub fn with_images(mut self, is_on: bool) -> Self {
+        if let Some(extraction) = self.extraction.as_mut().filter(|_| is_on) {
+            extraction.extractor = Arc::new(images::ImageExtractor(Arc::clone(&extraction.extractor)));
+            self.reads_images = true;
+        }
         self
     }
 
@@ -231,7 +247,7 @@ impl FolderSources {
             .filter(|_| !lock(&self.unextracted).contains(path));
         let verdict = match extraction {
             Some(extraction) if extraction.extractor.recognizes(path, &bytes) => {
-                scan::scan_extracted(path, bytes, chunk, extraction).map_err(|error| {
+                scan::scan_extracted(path, bytes, chunk, extraction, self.reads_images).map_err(|error| {
                     tracing::warn!(%path, %error, "failed to extract or store the text of a document");
                     roots::unreadable(path, &format!("its text cannot be extracted or stored: {error}"))
                 })?
@@ -394,7 +410,7 @@ impl FolderSources {
     }
 
     /// Returns the input paths found by the most recent directory walk.
-    fn input_paths(&self) -> Result<Arc<[String]>, SourceError> {
+    pub fn input_paths(&self) -> Result<Arc<[String]>, SourceError> {
         if let Some(names) = lock(&self.cached_paths).as_ref() {
             return Ok(Arc::clone(names));
         }
@@ -415,6 +431,19 @@ impl InputSources for FolderSources {
 
     fn directory(&self) -> Option<&Path> {
         self.roots.directory()
+    }
+
+    fn is_visual(&self, path: &str) -> bool {
+        self.reads_images
+            && matches!(self.scan_cached(path), Ok(ScanOutcome::Document(scan)) if scan.is_visual)
+    }
+
+    fn file_bytes(&self, path: &str, bytes_max: u64) -> Result<Vec<u8>, SourceError> {
+        read_at_most(path, self.open_content(path, None, 0)?, bytes_max)
+    }
+
+    fn file_input(&self, index: usize) -> Option<String> {
+        self.roots.file_path(index)
     }
 
     fn is_upload(&self) -> bool {

@@ -120,6 +120,12 @@ impl InputRoots {
         self.all.first().map(|root| root.base.as_path())
     }
 
+    /// Returns the path of the input with this index, if it is a single file.
+    pub(super) fn file_path(&self, index: usize) -> Option<String> {
+        let root = self.all.get(index)?;
+        Some(root.label.as_ref().unwrap_or(root.file.as_ref()?).clone())
+    }
+
     pub(super) fn is_upload(&self) -> bool {
         self.directory()
             .is_some_and(|base| self.generated.is_upload(base))

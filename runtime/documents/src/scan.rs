@@ -18,7 +18,7 @@ use super::format::InputFormat;
 use super::gaps::UnreadParts;
 use super::parse::{self, ParseContext};
 use super::segment_window::AdjacentText;
-use super::{sniff, split};
+use super::{images, sniff, split};
 
 /// The result of scanning one file.
 #[derive(Debug, Clone)]
@@ -38,6 +38,8 @@ pub(super) struct DocumentScan {
     /// The extracted text. If set, `bytes` and the segments refer to it instead of the file.
     pub(super) spooled: Option<SpooledText>,
     pub(super) unread_parts: UnreadParts,
+    /// Whether a model must be shown the file.
+    pub(super) is_visual: bool,
 }
 
 /// A byte range of a document that can be parsed independently.
@@ -111,7 +113,9 @@ pub(super) fn scan_extracted(
     file: Vec<u8>,
     chunk: usize,
     extraction: &ExtractionStore,
+    reads_images: bool,
 ) -> io::Result<ScanOutcome> {
+    let is_pdf = images::is_pdf(&file);
     let original = Digest::of(&file);
     let extracted = extraction.extractor.extract(path, &file);
     drop(file);
@@ -129,6 +133,8 @@ pub(super) fn scan_extracted(
         Err(reason) => return Ok(ScanOutcome::Skipped(reason)),
     };
     scan.unread_parts = UnreadParts::from_text(&extracted.text);
+    scan.is_visual =
+        reads_images && (extracted.text == images::PLACEHOLDER || is_pdf && scan.unread_parts.take_scanned());
     let spooled = extraction.store(&extracted)?;
     scan.digest = spooled.document_digest(original);
     scan.spooled = Some(spooled);
@@ -160,6 +166,7 @@ fn split_into_segments(
                 segments,
                 spooled: None,
                 unread_parts: UnreadParts::default(),
+                is_visual: false,
             });
         }
     }

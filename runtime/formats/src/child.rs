@@ -14,6 +14,7 @@ use std::process::{Command, ExitCode, Stdio};
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use anthill_contracts::job::attachment::PreparedAttachment;
 use anthill_contracts::job::document::SkipReason;
 use anthill_contracts::ports::extractor::{ExtractedText, Extractor};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
@@ -25,6 +26,7 @@ use crate::limits::{self, MEMORY_BYTES_MAX, MIB, Result, WALL_PER_CPU, damaged};
 /// The flag that starts a child process, and the parser that the flag selects. The CPU limit in seconds follows the flag.
 const TEXT: (&str, Parser) = ("--extract-document-text", document::extract);
 const CELLS: (&str, Parser) = ("--extract-workbook-cells", crate::office::read_cells);
+const ATTACHMENT: (&str, Parser) = ("--prepare-attachment", crate::attachment::prepare);
 
 /// Maximum time for a child to start and to accept the file.
 const START_TIMEOUT: Duration = Duration::from_mins(2);
@@ -61,6 +63,10 @@ impl Extractor for ChildExtractor {
     fn cells(&self, bytes: &[u8]) -> Result<ExtractedText> {
         extract_in_child(CELLS, "", bytes)
     }
+
+    fn attachment(&self, bytes: &[u8]) -> Result<PreparedAttachment> {
+        serde_json::from_str(&extract_in_child(ATTACHMENT, "", bytes)?.text).map_err(damaged)
+    }
 }
 
 fn extract_in_child((flag, parser): (&str, Parser), path: &str, bytes: &[u8]) -> Result<ExtractedText> {
@@ -84,10 +90,11 @@ fn extract_in_child((flag, parser): (&str, Parser), path: &str, bytes: &[u8]) ->
 /// Returns `None` in an ordinary process, and the exit code in a child.
 pub fn extract_if_requested(arguments: impl IntoIterator<Item = OsString>) -> Option<ExitCode> {
     let mut arguments = arguments.into_iter().skip(1);
-    let Some((_, parser)) = arguments
-        .next()
-        .and_then(|first| [TEXT, CELLS].into_iter().find(|(flag, _)| first == *flag))
-    else {
+    let Some((_, parser)) = arguments.next().and_then(|first| {
+        [TEXT, CELLS, ATTACHMENT]
+            .into_iter()
+            .find(|(flag, _)| first == *flag)
+    }) else {
         // The link still works after an upgrade has replaced the file.
         let link = PathBuf::from("/proc/self/exe");
         if let Ok(executable) = link.metadata().map(|_| link).or_else(|_| std::env::current_exe()) {

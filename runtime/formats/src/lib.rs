@@ -1,8 +1,9 @@
-//! Extracts text from PDF, Office and email files in a child process with memory and time limits, and writes tables.
+//! Extracts text from PDF, Office and email files, and scales images, in a child process with memory and time limits. Also writes tables.
 //! Storage formats are in `store`.
 //!
 //! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 
+mod attachment;
 mod child;
 mod document;
 mod kind;

@@ -34,6 +34,11 @@ const STAMP_LETTERS_MAX: usize = 20;
 const STAMP_FRAGMENTS_MAX: usize = 5;
 const STAMP_SIZE_MAX: f64 = 12.5;
 
+pub(crate) fn page_count(bytes: &[u8]) -> Result<u32> {
+    let pages = u32::try_from(file::pages(&file::load(bytes)?).len()).map_err(damaged)?;
+    (pages > 0).then_some(pages).ok_or(SkipReason::Damaged)
+}
+
 pub(crate) fn read(bytes: &[u8], budget: &mut ByteBudget) -> Result<ExtractedText> {
     let document = file::load(bytes)?;
     let mut interpreter = Interpreter::new(&document, budget);

@@ -77,6 +77,10 @@ impl ModelProvider for BuiltinProvider {
         estimate::worst_case(request, self.catalog.price(&request.model))
     }
 
+    fn has_vision(&self, _: &ModelName) -> bool {
+        false
+    }
+
     fn price(&self, model: &ModelName) -> Option<Price> {
         self.catalog.price(model)
     }

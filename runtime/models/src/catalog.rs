@@ -93,6 +93,11 @@ impl Catalog {
             let options = &mut facts.options;
             options.context_tokens = options.context_tokens.or(entry.context_tokens);
             options.output_tokens_max = options.output_tokens_max.or(entry.output_tokens_max);
+            // Every language model in the built-in table reads images.
+            let is_built_in = names
+                .iter()
+                .any(|name| PriceTable::built_in().models.contains_key(*name));
+            options.vision = options.vision.or(entry.vision).or(Some(is_built_in));
             facts.price = Some(price);
             facts.source = source;
         }

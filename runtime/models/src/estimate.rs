@@ -6,6 +6,8 @@
 
 use std::time::Duration;
 
+use anthill_contracts::id::ModelName;
+use anthill_contracts::job::attachment::{Attachment, AttachmentSize, SIDE_PIXELS_MAX};
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::ports::model::{ANSWER_TOKENS_FLOOR, Message, ModelRequest, Price, Usage, WorstCase};
 use anthill_contracts::ports::tool::json_bytes;
@@ -23,6 +25,7 @@ const CJK_START: char = '\u{2e80}';
 /// An upper bound on the tokens that current models count for the largest image they accept.
 const TOKENS_PER_IMAGE_MAX: u64 = 12_000;
 const TOKENS_PER_IMAGE_TYPICAL: u64 = 1_500;
+const TEXT_TOKENS_PER_PAGE_MAX: u64 = 3_000;
 
 /// Returns the maximum cost of `request`. The request also counts as one step of the budget.
 pub(crate) fn worst_case(request: &ModelRequest, price: Option<Price>) -> WorstCase {
@@ -69,12 +72,44 @@ pub(crate) fn prompt_tokens_max(request: &ModelRequest) -> u64 {
         .map_or(0, |raw| to_u64(raw.resolved.file_bytes));
     (prompt_bytes(request) + files).div_ceil(BYTES_PER_TOKEN_MIN)
         + TOKENS_PER_MESSAGE * messages
-        + TOKENS_PER_IMAGE_MAX * image_count(request)
+        + image_tokens(request, TOKENS_PER_IMAGE_MAX, |size| {
+            attachment_tokens_max(&request.model, size)
+        })
+}
+
+/// Returns an upper bound on an attachment's tokens, by the published rules for the model's family. An unknown model gets
+/// the highest count of all rules.
+fn attachment_tokens_max(model: &ModelName, size: AttachmentSize) -> u64 {
+    let (width, height) = match size {
+        AttachmentSize::Pixels(width, height) => (width, height),
+        // A page is billed as an image and as its text.
+        AttachmentSize::Pages(pages) => {
+            let image = attachment_tokens_max(
+                model,
+                AttachmentSize::Pixels(SIDE_PIXELS_MAX * 4 / 5, SIDE_PIXELS_MAX),
+            );
+            return u64::from(pages) * (image + TEXT_TOKENS_PER_PAGE_MAX);
+        }
+        _ => return TOKENS_PER_IMAGE_MAX,
+    };
+    let squares = |side: u32| u64::from(width.div_ceil(side)) * u64::from(height.div_ceil(side));
+    // OpenAI scales the shorter side down to 768 pixels before it counts tiles.
+    let tiles = squares(512).min(8);
+    let gemini_side = (width.min(height) * 2 / 3).clamp(256, 768);
+    match model.name() {
+        name if name.contains("claude") => squares(28),
+        name if name.contains("gpt-4o-mini") => 2833 + 5667 * tiles,
+        _ => (squares(32) * 5 / 2)
+            .max(85 + 170 * tiles)
+            .max(258 * squares(gemini_side))
+            .max(1120),
+    }
 }
 
 /// Estimates the prompt's token count, for providers that do not report one.
 pub(crate) fn prompt_tokens_typical(request: &ModelRequest) -> u64 {
-    prompt_bytes(request).div_ceil(BYTES_PER_TOKEN_TYPICAL) + TOKENS_PER_IMAGE_TYPICAL * image_count(request)
+    prompt_bytes(request).div_ceil(BYTES_PER_TOKEN_TYPICAL)
+        + image_tokens(request, TOKENS_PER_IMAGE_TYPICAL, AttachmentSize::typical_tokens)
 }
 
 /// Returns an upper bound on an attempt's output tokens. Visible tokens are estimated from `shown_bytes`, and
@@ -116,6 +151,15 @@ pub(crate) fn is_truncated(request: &ModelRequest, tokens_in: u64) -> bool {
             .sum::<usize>()
     };
     to_u64(texts().map(str::len).sum()) > plausible && to_u64(texts().map(collapsed).sum()) > plausible
+}
+
+/// Returns the tokens of a request's images. `unknown` is the count for an image whose size is not known.
+fn image_tokens(request: &ModelRequest, unknown: u64, tokens: impl Fn(AttachmentSize) -> u64) -> u64 {
+    let sizes: Vec<_> = Attachment::in_request(request)
+        .map(|attachment| attachment.size)
+        .collect();
+    let others = image_count(request).saturating_sub(to_u64(sizes.len()));
+    sizes.into_iter().map(tokens).sum::<u64>() + unknown * others
 }
 
 fn image_count(request: &ModelRequest) -> u64 {

@@ -247,6 +247,10 @@ impl ModelProvider for RemoteProvider {
         self.catalog.facts(model).options.context_tokens
     }
 
+    fn has_vision(&self, model: &ModelName) -> bool {
+        self.catalog.facts(model).options.vision == Some(true)
+    }
+
     fn api(&self, model: &ModelName) -> Option<ModelApi> {
         let name = &self.name;
         let config = &self.config;

@@ -101,6 +101,30 @@ impl NetworkRules {
         page_url::rejection_reason(&encrypted, hosts)
     }
 
+    /// Returns the URL to request for a page that a model has named, or the reason why it must not be requested. Plain
+    /// `http` becomes `https`, unless the operator has listed the host. A host name is checked when it is resolved.
+    pub fn page_url(&self, mut url: Url) -> Result<Url, String> {
+        if !["http", "https"].contains(&url.scheme()) {
+            return Err("invalid URL: expected one that starts with `https://`".to_owned());
+        }
+        let address = match url.host() {
+            Some(Host::Ipv4(address)) => Some(IpAddr::from(address)),
+            Some(Host::Ipv6(address)) => Some(IpAddr::from(address)),
+            _ => None,
+        };
+        if let Some(address) = address.filter(|address| !self.admits("", *address)) {
+            return Err(format!(
+                "`{address}` is not a public address, and the operator does not list it in `network.private`"
+            ));
+        }
+        if !self.is_direct(&url) {
+            // This cannot fail for an `http` or `https` URL.
+            let _ = url.set_scheme("https");
+        }
+        url.set_fragment(None);
+        self.endpoint_rejection_reason(&url).map_or(Ok(url), Err)
+    }
+
     /// Like `Self::rejection_reason`, with the URL's own host and port as the only allowed host.
     pub fn endpoint_rejection_reason(&self, url: &Url) -> Option<String> {
         self.rejection_reason(

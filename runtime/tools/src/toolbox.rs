@@ -10,7 +10,9 @@ use std::sync::Arc;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::conversation::{Remember, Remind, SendMessage};
+use anthill_contracts::job::web::{WEB_FETCH, WEB_SEARCH};
 use anthill_contracts::job::workspace::TOOLS;
+use anthill_contracts::ports::extractor::Extractor;
 use anthill_contracts::ports::tool::{
     EffectClass, ToolCall, ToolContext, ToolOutput, ToolSpec, Toolbox, WriteOutcome, WriteStep,
 };
@@ -42,6 +44,7 @@ mod output;
 mod search;
 mod workspace;
 
+pub use self::bundle_tools::web::WebSettings;
 pub use self::bundle_tools::{BundleToolPorts, RESULT_BYTES_MAX, http_client};
 pub use self::files::READ_BYTES_MAX;
 pub use self::index::INDEX_BYTES_MAX;
@@ -56,6 +59,8 @@ pub struct StandardToolbox {
     views: Arc<InputCaches>,
     bundle_tools: Option<BundleToolRunner>,
     workspaces: Option<Arc<dyn WorkspacePrograms>>,
+    extractor: Option<Arc<dyn Extractor>>,
+    web: WebSettings,
 }
 
 /// A built-in tool's spec, argument schema and handler.
@@ -112,6 +117,8 @@ impl StandardToolbox {
             views: Arc::new(InputCaches::default()),
             bundle_tools: None,
             workspaces: None,
+            extractor: None,
+            web: WebSettings::default(),
         }
     }
 
@@ -122,6 +129,32 @@ impl StandardToolbox {
             bundle_tools: Some(BundleToolRunner::new(ports)),
             ..self
         }
+    }
+
+    /// Enables attachments, and PDF and Office files on the web.
+    #[must_use]
+    pub fn with_extractor(self, extractor: Arc<dyn Extractor>) -> Self {
+        Self {
+            extractor: Some(extractor),
+            ..self
+        }
+    }
+
+    #[must_use]
+    pub fn with_web(self, web: WebSettings) -> Self {
+        Self { web, ..self }
+    }
+
+    /// Runs a call if it is one of a web tool.
+    async fn run_web_tool(&self, context: &ToolContext, call: &ToolCall) -> Option<ToolOutput> {
+        let runner = self.bundle_tools.as_ref()?;
+        let result = match call.tool.as_str() {
+            WEB_FETCH => runner.fetch_page(context, call, self.extractor.clone()).await,
+            WEB_SEARCH => runner.search_web(&self.web, call).await,
+            _ => return None,
+        };
+        record_call(&call.tool, if result.is_ok() { "ok" } else { "refused" });
+        Some(result.map_or_else(|output| output, ToolOutput::success))
     }
 
     /// Enables workspaces.
@@ -143,7 +176,18 @@ impl Default for StandardToolbox {
 impl Toolbox for StandardToolbox {
     fn specs(&self) -> Vec<ToolSpec> {
         let reading = self.tools.iter().map(|tool| tool.spec.clone());
-        reading.chain(workspace::specs()).collect()
+        reading
+            .chain(workspace::specs())
+            .chain(bundle_tools::web::specs())
+            .collect()
+    }
+
+    fn extractor(&self) -> Option<Arc<dyn Extractor>> {
+        self.extractor.clone()
+    }
+
+    fn is_web_on(&self) -> bool {
+        self.web.is_on
     }
 
     fn run(&self, context: ToolContext, call: ToolCall) -> BoxFuture<'_, ToolOutput> {
@@ -173,6 +217,10 @@ impl Toolbox for StandardToolbox {
                     ..output
                 };
             }
+            if let Some(output) = Box::pin(self.run_web_tool(&context, &call)).await {
+                return output;
+            }
+            let reads_image = call.tool == ReadFile::NAME && context.accepts_images();
             let Some(tool) = self.tools.iter().find(|tool| tool.spec.name == call.tool) else {
                 record_call("unknown", "refused");
                 return ToolOutput::failure(format!("there is no tool `{}`", call.tool));
@@ -183,7 +231,12 @@ impl Toolbox for StandardToolbox {
                 // `search` needs parsed documents, so it always uses the job's inputs instead of the workspace.
                 let copy = context.workspace.filter(|_| call.tool != SearchPassages::NAME);
                 let view = views.view_for(&copy.map_or(context.sources, |copy| copy.sources()));
-                (work.handler)(&view, &work.arguments, &call.args).unwrap_or_else(ToolOutput::failure)
+                let image = reads_image
+                    .then(|| files::read_image(&view, &call.args))
+                    .flatten();
+                image
+                    .unwrap_or_else(|| (work.handler)(&view, &work.arguments, &call.args))
+                    .unwrap_or_else(ToolOutput::failure)
             });
             let output = ran.await.unwrap_or_else(|error| {
                 tracing::error!(tool = %tool.spec.name, %error, "a tool panicked");

@@ -30,6 +30,7 @@ use anthill_contracts::job::document::{DocumentSlice, Passage};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::prompts::PromptVersion;
 use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::web::{WEB_FETCH, WEB_SEARCH};
 use anthill_contracts::job::workspace::TOOLS;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::conversations::TurnHost;
@@ -65,6 +66,7 @@ use super::turns;
 use crate::metrics;
 use crate::node::bundles::BundleCache;
 use crate::outages::Outages;
+use crate::submission_choices::NodeRouter;
 use crate::watch::{JobEnd, JobProgress};
 
 pub(crate) use inspection::LeadView;
@@ -119,6 +121,7 @@ pub(crate) struct NodePorts {
     pub(crate) knowledge: Arc<dyn Knowledge>,
     pub(crate) tools: Arc<[ToolSpec]>,
     pub(crate) toolbox: Arc<dyn Toolbox>,
+    pub(crate) router: Arc<NodeRouter>,
 }
 
 /// The input sources of a job without inputs.
@@ -814,12 +817,14 @@ fn agent_ports(
     let is_offered = |tool: &&ToolSpec| match tool.name.as_str() {
         REMEMBER | REMIND => conversation.is_some(),
         SEND_MESSAGE => conversation.is_some_and(|context| !context.peers.is_empty()),
+        WEB_FETCH | WEB_SEARCH => spec.is_some_and(JobSpec::uses_web),
         name => workspace.is_some() || !TOOLS.contains(&name),
     };
     let tools = services.ports.tools.iter().filter(is_offered).cloned().collect();
     Ok(AgentPorts {
         workspace,
         recording: None,
+        router: Arc::<NodeRouter>::clone(&services.ports.router),
         roles: Arc::clone(roles),
         natives: Arc::clone(&services.ports.natives),
         programs: Arc::clone(&services.ports.programs),

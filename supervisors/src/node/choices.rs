@@ -87,6 +87,7 @@ impl Node {
             gate: &arguments.gate,
             workers: &workers,
             knowledge: Some(&self.knowledge),
+            embedder: self.services.ports.router.embedder.as_ref(),
         };
         let job = chooser.choose().await?;
         let kept = PreparedBundle::new(Arc::new(job.roles(roles)?))?;

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use anthill_actors::gate::CallOrigin;
+use anthill_actors::gate::{CallOrigin, Gate};
 use anthill_actors::planner::node_kinds_for;
 use anthill_actors::shapes::advisor::AdvisorOption;
-use anthill_actors::shapes::cards::{RoleCard, shortlist};
-use anthill_bundle::roles::is_worker_role;
+use anthill_actors::shapes::cards::{RoleCard, RoleRouter, shortlist};
+use anthill_bundle::roles::{Roles, is_worker_role};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
@@ -16,9 +16,15 @@ use anthill_contracts::job::bundle::{Bundle, EVERY_TOOL, RoleInput, RoleRunner, 
 use anthill_contracts::job::choice::{ChoiceSubject, SubmissionChoice, WeighedOption};
 use anthill_contracts::job::plan::{NodeKind, Plan, PlanNode};
 use anthill_contracts::job::shape::{Needs, Selector};
-use anthill_contracts::job::wait::LEAD_TOOLS;
-use anthill_contracts::ports::policy::CallFacts;
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::wait::is_lead_tool;
+use anthill_contracts::job::web::WEB_TOOLS;
+use anthill_contracts::ports::model::Models;
+use anthill_contracts::ports::policy::{CallFacts, Rules};
 use anthill_contracts::ports::tool::{EffectClass, ToolSpec};
+use anthill_knowledge::KnowledgeHandle;
+use anthill_knowledge::similarity::CardEmbedder;
+use futures::future::BoxFuture;
 use serde_json::Value;
 
 use super::{Chooser, TYPICAL_CALL_TOKENS, pick_candidate};
@@ -34,6 +40,59 @@ fn role_input(plan: &Plan, node: &PlanNode) -> RoleInput {
             RoleInput::None
         }
         _ => RoleInput::Outputs,
+    }
+}
+
+/// Routes the delegations of a node's jobs.
+pub(crate) struct NodeRouter {
+    pub(crate) models: Arc<dyn Models>,
+    pub(crate) gate: Gate,
+    pub(crate) knowledge: KnowledgeHandle,
+    pub(crate) embedder: Option<CardEmbedder>,
+}
+
+impl RoleRouter for NodeRouter {
+    fn route<'a>(
+        &'a self,
+        spec: &'a JobSpec,
+        roles: &'a Roles,
+        policy: &'a dyn Rules,
+        delegator: &'a str,
+        needs: &'a str,
+    ) -> BoxFuture<'a, Result<SubmissionChoice, String>> {
+        Box::pin(async move {
+            let chooser = Chooser {
+                spec,
+                roles,
+                listed: None,
+                models: &*self.models,
+                rules: policy,
+                gate: &self.gate,
+                workers: &[],
+                knowledge: Some(&self.knowledge),
+                embedder: self.embedder.as_ref(),
+            };
+            let bundle = roles.bundle();
+            let card = |name| Some(RoleCard::new(name, bundle.role(name)?, &bundle.version));
+            let cards: Vec<RoleCard> = bundle
+                .delegates_of(delegator)
+                .into_iter()
+                .filter_map(card)
+                .collect();
+            // Outcomes are measured for each delegating role.
+            let mut node = PlanNode::new(delegator, NodeKind::Agent);
+            node.needs = Some(
+                Needs {
+                    about: needs.to_owned(),
+                    ..Needs::default()
+                }
+                .into(),
+            );
+            let outcome = chooser.choose_card(&cards, &node, None).await;
+            outcome.map(|(_, choice)| choice).map_err(|reason| {
+                format!("no role meets these `needs`: {reason}; name a `role`, or use other words")
+            })
+        })
     }
 }
 
@@ -68,10 +127,33 @@ impl Chooser<'_> {
         node: &PlanNode,
         bundle: &mut Bundle,
     ) -> Result<(String, SubmissionChoice), UserError> {
-        let needs = node.needs.as_deref().cloned().unwrap_or_default();
         let input = role_input(plan, node);
         let cards = self.cards(bundle, input);
-        let list = shortlist(&cards, &needs, |card| {
+        let (card, choice) = self.choose_card(&cards, node, Some(input)).await.map_err(|reason| {
+            let message = format!("no role meets the `needs` of `{}`: {reason}; change the needs or a card, or start a worker", node.id);
+            UserError::new(&codes::SPEC_VALUE, message)
+        })?;
+        bundle.roles.insert(card.name.clone(), Arc::clone(&card.role));
+        Ok((card.name.clone(), choice))
+    }
+
+    /// Chooses among `cards` for the needs of `node`. `input` is `None` for a subtask, which every delegate can take.
+    async fn choose_card<'c>(
+        &self,
+        cards: &'c [RoleCard],
+        node: &PlanNode,
+        input: Option<RoleInput>,
+    ) -> Result<(&'c RoleCard, SubmissionChoice), String> {
+        let needs = node.needs.as_deref().cloned().unwrap_or_default();
+        let mut by_meaning = None;
+        if let Some(embedder) = self.embedder.filter(|_| !needs.about.trim().is_empty()) {
+            let texts = cards.iter().map(RoleCard::text).collect();
+            let compared = embedder
+                .similarities(&self.spec.tenant, &needs.about, texts)
+                .await;
+            by_meaning = Some(compared.map_err(|error| format!("the embedding model has failed ({error})"))?);
+        }
+        let list = shortlist(cards, by_meaning, &needs, |card| {
             self.rejection_reason(card, node, input, &needs)
         });
         if list.admitted.is_empty() {
@@ -80,16 +162,11 @@ impl Chooser<'_> {
                 .iter()
                 .map(|(card, reason)| format!("`{}` ({reason})", card.name))
                 .collect();
-            let reasons = if reasons.is_empty() {
+            return Err(if reasons.is_empty() {
                 "there is none".to_owned()
             } else {
                 format!("rejected {}", reasons.join(", "))
-            };
-            let message = format!(
-                "no role meets the `needs` of `{}`: {reasons}; change the needs or a card, or start a worker",
-                node.id
-            );
-            return Err(UserError::new(&codes::SPEC_VALUE, message));
+            });
         }
         let scope = self.scope(ChoiceSubject::Role, Some(node));
         let records = self
@@ -129,9 +206,7 @@ impl Chooser<'_> {
             ..WeighedOption::default()
         });
         choice.options.extend(rejected);
-        let card = list.admitted[taken];
-        bundle.roles.insert(card.name.clone(), Arc::clone(&card.role));
-        Ok((card.name.clone(), choice))
+        Ok((list.admitted[taken], choice))
     }
 
     /// Returns the first hard requirement that the role fails, if any.
@@ -139,7 +214,7 @@ impl Chooser<'_> {
         &self,
         card: &RoleCard,
         node: &PlanNode,
-        input: RoleInput,
+        input: Option<RoleInput>,
         needs: &Needs,
     ) -> Option<String> {
         let spec = self.spec;
@@ -163,8 +238,10 @@ impl Chooser<'_> {
             .chain(spec.budget.usd)
             .map(|usd| usd.0)
             .min();
-        let fits = node_kinds_for(role.input).contains(&node.kind)
-            && (input != RoleInput::Outputs || role.input == input);
+        let fits = input.is_none_or(|input| {
+            node_kinds_for(role.input).contains(&node.kind)
+                && (input != RoleInput::Outputs || role.input == input)
+        });
         let selects_by_check = node
             .width
             .as_ref()
@@ -223,7 +300,8 @@ impl Chooser<'_> {
 
     fn tool_rejection_reason(&self, card: &RoleCard, tool: &str) -> Option<String> {
         let known = self.roles.tool(tool);
-        let is_implied = known.is_some_and(ToolSpec::only_reads) && !LEAD_TOOLS.contains(&tool);
+        let is_implied =
+            known.is_some_and(ToolSpec::only_reads) && !is_lead_tool(tool) && !WEB_TOOLS.contains(&tool);
         let mut own = card.role.tools.iter().chain(&card.card.tools);
         if !own.any(|name| name == tool || name == EVERY_TOOL && is_implied) {
             return Some(format!("tools: it lacks `{tool}`"));

@@ -8,12 +8,15 @@ use anthill_actors::shapes::cards::{RoleCard, shortlist};
 use anthill_contracts::job::bundle::RoleSpec;
 use anthill_contracts::job::choice::TrackRecord;
 use anthill_contracts::job::shape::{Card, Needs};
+use anthill_knowledge::similarity::{UNRELATED, Vector, similarities};
 
 use crate::lots::Lots;
 use crate::spread::quantile;
 use crate::{Report, Target, WorldPatch};
 
 const CARDS: usize = 10_000;
+/// The size of the recommended static model's vectors.
+const DIMENSIONS: usize = 256;
 const QUERIES: usize = 1_000;
 
 /// Returns words of a vocabulary of 5 000, in which a word is as frequent as the inverse of its rank.
@@ -50,8 +53,20 @@ pub fn run(patch: &WorldPatch, mono: &dyn Fn() -> Duration) -> Report {
     let gate = |card: &RoleCard| card.name.ends_with('0').then(|| "health".to_owned());
     let mut times = Vec::new();
     let mut found = 0.0;
+    let mut times_by_meaning = Vec::new();
+    let mut found_by_meaning = 0.0;
+    let mut vector = |_| {
+        Vector::new(
+            (0..DIMENSIONS)
+                .map(|_| lots.below(256).to_le_bytes()[0].cast_signed())
+                .collect::<Vec<_>>(),
+        )
+        .map(Arc::new)
+    };
+    let vectors: Vec<Arc<Vector>> = (0..CARDS).filter_map(&mut vector).collect();
     for number in 0..QUERIES {
-        let meant = &cards[lots.below(CARDS) | 1];
+        let meant_index = lots.below(CARDS) | 1;
+        let meant = &cards[meant_index];
         let needs = Needs {
             about: meant
                 .role
@@ -64,7 +79,13 @@ pub fn run(patch: &WorldPatch, mono: &dyn Fn() -> Duration) -> Report {
             ..Needs::default()
         };
         let start = mono();
-        let list = shortlist(&cards, &needs, gate);
+        let by_meaning = similarities(&vectors[meant_index], &vectors, &vectors[..UNRELATED.len()]);
+        found_by_meaning += f64::from(u8::from(
+            shortlist(&cards, Some(by_meaning), &needs, gate).admitted[0].name == meant.name,
+        ));
+        times_by_meaning.push(ms_since(start));
+        let start = mono();
+        let list = shortlist(&cards, None, &needs, gate);
         let candidates = list.admitted.iter().map(|card| AdvisorOption {
             name: card.label.clone(),
             record: TrackRecord::default(),
@@ -79,6 +100,9 @@ pub fn run(patch: &WorldPatch, mono: &dyn Fn() -> Duration) -> Report {
     report.figure("found_share", found / QUERIES as f64);
     report.figure("p50_ms", quantile(&times, 0.5));
     report.figure("p99_ms", quantile(&times, 0.99));
+    times_by_meaning.sort_by(f64::total_cmp);
+    report.figure("embedded_found_share", found_by_meaning / QUERIES as f64);
+    report.figure("embedded_p50_ms", quantile(&times_by_meaning, 0.5));
     report.target("p99_ms", Target::AtMost(2.0));
     report
 }

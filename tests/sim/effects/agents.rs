@@ -291,6 +291,7 @@ impl World {
         let agent = self.agent(no);
         let call = agent.call().expect("only a call has an intent");
         let intent = CallIntent {
+            routes: std::collections::BTreeMap::new(),
             loaded: None,
             following: Vec::new(),
             declared_step: None,

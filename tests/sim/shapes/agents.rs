@@ -219,6 +219,7 @@ impl World {
                 let following = (agent.seq + 1..)
                     .map_while(|seq| agent.call_at(seq).filter(|(_, call)| call.tool == "delegate"));
                 let intent = CallIntent {
+                    routes: std::collections::BTreeMap::new(),
                     loaded: None,
                     following: following.collect(),
                     call_id,

@@ -28,7 +28,7 @@ fn most_similar_eligible_role_is_admitted() {
         about: "translating a German contract".to_owned(),
         ..Needs::default()
     };
-    let list = shortlist(&cards, &needs, |card| {
+    let list = shortlist(&cards, None, &needs, |card| {
         (card.name == "down").then(|| "health".to_owned())
     });
     let admitted: Vec<&str> = list.admitted.iter().map(|card| card.label.as_str()).collect();

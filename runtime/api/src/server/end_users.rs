@@ -134,6 +134,7 @@ async fn admit(
     });
     request.extensions_mut().insert(Arc::new(EndUser {
         conversations: server.services.conversations(&grant.issuer)?,
+        uploads: server.services.enter(&grant.issuer)?.uploads,
         as_viewer: server.services.conversations(&Caller {
             role: CallerRole::Viewer,
             ..grant.issuer

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use anthill_contracts::job::bundle::EVERY_TOOL;
-use anthill_contracts::job::tool_names::{ALIASES, DEFAULTS, SKILL, full_mcp_tool_name, resolve_alias};
+use anthill_contracts::job::tool_names::{DEFAULTS, SKILL, aliases, full_mcp_tool_name, resolve_alias};
 use anthill_contracts::job::wait::DELEGATE;
 use anthill_contracts::job::workspace::BASH;
 use anthill_contracts::ports::tool::ToolRun;
@@ -370,7 +370,7 @@ impl BundleReader<'_> {
             ToolRun::Mcp(call) => Some(full_mcp_tool_name(&call.server.name, &call.tool)),
             _ => None,
         };
-        let matching = ALIASES.iter().filter(|(names, _)| names.split(' ').any(matches));
+        let matching = aliases().filter(|(names, _)| names.split(' ').any(matches));
         let aliased = matching.flat_map(|(_, tools)| self.available_built_ins(tools));
         self.all_tool_names()
             .into_iter()

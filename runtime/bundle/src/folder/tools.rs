@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anthill_contracts::job::bundle::{EVERY_TOOL, JSON, TEXT};
-use anthill_contracts::job::conversation::CONVERSATION_TOOLS;
-use anthill_contracts::job::wait::LEAD_TOOLS;
 use anthill_contracts::ports::program::{Permits, Program};
 use anthill_contracts::ports::tool::{
     BundleTool, EffectClass, HttpCall, HttpMethod, Repeats, Success, ToolRun,
@@ -22,7 +20,7 @@ use self::writes::{KeyFile, ProbeFile};
 use super::programs::is_host;
 use super::{BundleReader, line_of};
 use crate::parse_file::{self, hint};
-use crate::roles::CODE_TOOLS;
+use crate::roles::optional_tools;
 
 mod undo;
 mod writes;
@@ -263,11 +261,7 @@ impl BundleReader<'_> {
 
     fn read_tool(&mut self, name: &str, text: &str, file: &ToolFile) {
         let at = |key: &str| line_of(text, key);
-        if self.runtime.tools.contains(name)
-            && !CODE_TOOLS.contains(&name)
-            && !LEAD_TOOLS.contains(&name)
-            && !CONVERSATION_TOOLS.contains(&name)
-        {
+        if self.runtime.tools.contains(name) && optional_tools().all(|optional| optional != name) {
             self.error(
                 0,
                 format!("`{name}` is the name of a built-in tool"),

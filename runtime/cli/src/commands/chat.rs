@@ -1,14 +1,16 @@
 //! `anthill chat`: a conversation in the terminal. Starts an in-process daemon if none is running.
 
 use std::collections::BTreeSet;
-use std::io::IsTerminal as _;
+use std::io::{IsTerminal as _, Read as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anthill_api::ConversationClient;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ApprovalId, JobId, ModelName, TenantId};
+use anthill_contracts::job::attachment::FILE_BYTES_MAX;
 use anthill_contracts::job::call::{ApprovalVerdict, CallState};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::status::JobStatus;
@@ -17,6 +19,7 @@ use anthill_contracts::ports::conversations::{
     ConversationEntry, ConversationEvent, ConversationSettings, ConversationUpdate, EntryQuery,
     MessageSource, NewMessage, TurnEnd,
 };
+use anthill_contracts::ports::services::Uploads;
 use anthill_daemon::os_signals::OsSignals;
 use clap::Args;
 use futures::StreamExt as _;
@@ -63,11 +66,16 @@ pub struct ChatArguments {
     /// Limit for all turns together, such as `usd=0.50`; can be repeated
     #[arg(long, value_name = "DIMENSION=LIMIT")]
     budget: Vec<BudgetFlag>,
+    #[command(flatten)]
+    switches: super::switches::JobSwitches,
 }
 
 struct ChatSession<'a> {
     client: ConversationClient,
     backend: JobBackend,
+    uploads: Arc<dyn Uploads>,
+    /// The lines that attach files to the next message.
+    attached: Vec<String>,
     console: &'a mut Console,
     screen: ChatScreen,
     /// The sequence number of the last entry handled.
@@ -102,6 +110,7 @@ fn turn_job_spec(arguments: &ChatArguments) -> Result<JobSpec, UserError> {
             ..JobFlags::default()
         },
     )?;
+    spec.labels.extend(arguments.switches.labels());
     super::run::warn_about_agents(&spec);
     if is_job_file(agent) {
         notices::notice("each message runs the whole job, and replaces its `goal`");
@@ -170,6 +179,8 @@ pub(super) fn chat(
                 setting.reject_policy_flag()?;
             }
             let mut chat = ChatSession {
+                uploads: client.services(tenant.clone()).uploads,
+                attached: Vec::new(),
                 client: client.conversation(tenant, &key)?,
                 backend,
                 console,
@@ -232,7 +243,7 @@ fn rejection_reason(text: &str) -> Option<&'static str> {
     let word = text.split(char::is_whitespace).next().unwrap_or_default();
     if word.strip_prefix('/').is_some_and(|name| !name.contains('/')) {
         return Some(
-            "unknown command. Ctrl-C stops a turn, and Ctrl-D leaves; to send this as a message, put a space before it",
+            "unknown command. `/attach PATH` adds an image, Ctrl-C stops a turn, and Ctrl-D leaves; to send this as a message, put a space before it",
         );
     }
     (text.contains('\u{1b}') || text.lines().any(|line| line.len() >= LINE_BYTES_MAX)).then_some(
@@ -377,11 +388,16 @@ impl ChatSession<'_> {
             }
             self.prompted_approval = None;
             self.paused = Some((job_id, "the turn is still paused".to_owned()));
+        } else if let Some(path) = text.strip_prefix("/attach ") {
+            self.attach(path).await?;
         } else if let Some(objection) = rejection_reason(&text).filter(|_| is_interactive()) {
             self.screen.print_notice(&format!("not sent: {objection}"))?;
         } else if !text.trim().is_empty() {
             let message = NewMessage {
-                text,
+                text: std::iter::once(text)
+                    .chain(self.attached.drain(..))
+                    .collect::<Vec<_>>()
+                    .join("\n"),
                 settings: settings.take(),
                 ..NewMessage::default()
             };
@@ -389,6 +405,43 @@ impl ChatSession<'_> {
             self.pending.extend(self.last_sent);
         }
         Ok(())
+    }
+
+    /// Uploads a file for the next message. In a script, a failure ends the chat, because that message would lack its file.
+    async fn attach(&mut self, typed: &str) -> Result<(), CommandFailure> {
+        // A terminal quotes or escapes the path of a file that is dropped on it.
+        let path = PathBuf::from(typed.trim().trim_matches(['\'', '"']).replace("\\ ", " "));
+        let uploading = async {
+            let invalid = |reason: String| {
+                UserError::new(
+                    &codes::INPUT_UNREADABLE,
+                    format!("cannot attach `{}`: {reason}", path.display()),
+                )
+            };
+            let mut bytes = Vec::new();
+            let read = std::fs::File::open(&path)
+                .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
+            read.map_err(|error| invalid(error.to_string()))?;
+            if !anthill_documents::is_image(&bytes) && !anthill_documents::is_pdf(&bytes) {
+                return Err(invalid(
+                    "expected a PNG, JPEG, WebP, GIF, BMP or PDF file".to_owned(),
+                ));
+            }
+            anthill_api::attach_file(
+                &*self.uploads,
+                &path.file_name().unwrap_or_default().to_string_lossy(),
+                bytes,
+            )
+            .await
+        };
+        match uploading.await {
+            Ok(line) => {
+                self.attached.push(line);
+                self.screen.print_notice("[attached to your next message]")
+            }
+            Err(problem) if is_interactive() => self.screen.print_notice(&problem.message),
+            Err(problem) => Err(problem.into()),
+        }
     }
 
     /// Discards pending input, so that text typed before a question cannot answer it.

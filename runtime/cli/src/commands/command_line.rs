@@ -13,6 +13,7 @@ use clap::{
 
 use super::approval::bulk::BulkCommand;
 use super::demo::DemoArguments;
+use super::switches::JobSwitches;
 use super::tree::TreeArguments;
 use super::{CliArguments, CliCommand, GlobalOptions, RunArguments, groups};
 use crate::console::{CommandFailure, Console};
@@ -32,7 +33,8 @@ pub struct CommandLine {
 enum CommandAction {
     Public(Box<CliCommand>),
     BulkApproval(BulkCommand),
-    Teach(Box<RunArguments>),
+    /// `run`, and whether it has `--teach`.
+    Run(Box<RunArguments>, bool),
     Demo(DemoArguments),
     Tree(TreeArguments),
 }
@@ -46,7 +48,7 @@ impl CommandLine {
         ];
         CliArguments::command().subcommands(added).mut_subcommands(|command| match command.get_name() {
             "approval" => BulkCommand::augment_subcommands(command),
-            "run" => command.arg(
+            "run" => JobSwitches::augment_args(command).arg(
                 Arg::new(TEACH)
                     .long(TEACH)
                     .action(ArgAction::SetTrue)
@@ -64,8 +66,12 @@ impl CommandLine {
             Some(("approval", below)) if below.subcommand_name().is_some_and(BulkCommand::has_subcommand) => {
                 CommandAction::BulkApproval(BulkCommand::from_arg_matches(below)?)
             }
-            Some(("run", below)) if below.get_flag(TEACH) => {
-                CommandAction::Teach(Box::new(RunArguments::from_arg_matches(below)?))
+            Some(("run", below)) => {
+                let mut arguments = Box::new(RunArguments::from_arg_matches(below)?);
+                arguments
+                    .labels
+                    .extend(JobSwitches::from_arg_matches(below)?.labels());
+                CommandAction::Run(arguments, below.get_flag(TEACH))
             }
             Some(("demo", below)) => CommandAction::Demo(DemoArguments::from_arg_matches(below)?),
             Some(("tree", below)) => CommandAction::Tree(TreeArguments::from_arg_matches(below)?),
@@ -85,7 +91,7 @@ impl CommandLine {
                 },
                 console,
             ),
-            CommandAction::Teach(arguments) => super::run::run(&common, *arguments, true, console),
+            CommandAction::Run(arguments, teaches) => super::run::run(&common, *arguments, teaches, console),
             CommandAction::Demo(arguments) => super::demo::demo(&common, &arguments, console),
             CommandAction::Tree(arguments) => super::tree::tree(&common, arguments, console),
             CommandAction::BulkApproval(command) => command.perform(&common, console),

@@ -13,8 +13,9 @@ use anthill_contracts::job::table::chunk_warning;
 use anthill_contracts::ports::policy::NoRules;
 use anthill_contracts::ports::policy::Policy as _;
 use anthill_contracts::ports::sources::DocumentListing;
+use anthill_knowledge::similarity::CardEmbedder;
 use anthill_supervisors::forecast;
-use anthill_supervisors::submission_choices::{Chooser, has_choices};
+use anthill_supervisors::submission_choices::{Chooser, has_choices, has_needs};
 use anthill_supervisors::table::TableLoader;
 
 use crate::commands::{GlobalOptions, PlanArguments};
@@ -84,6 +85,13 @@ async fn compute_forecast(setting: &CommandContext, mut spec: JobSpec) -> Result
     let policy = boot::policy(&setting.config)?.rules(roles.bundle());
     let policy = policy.map_err(|problem| UserError::new(&codes::POLICY_INVALID, problem))?;
     let listed = forecast::input_listing(&listing)?;
+    let mut embedder = None;
+    if has_needs(&spec, roles.bundle()) {
+        let client = boot::embeddings(&setting.config, boot::clock())?;
+        embedder = boot::embedder(&setting.config, client)
+            .await?
+            .map(CardEmbedder::new);
+    }
     let learned = match boot::open_knowledge_read_only(&setting.config)? {
         Some(_) if spec.knowledge.used => Some(OfflineKnowledge::start(&setting.config).await?),
         _ => None,
@@ -98,6 +106,7 @@ async fn compute_forecast(setting: &CommandContext, mut spec: JobSpec) -> Result
         gate: &Gate::open(),
         workers: &[],
         knowledge,
+        embedder: embedder.as_ref(),
     };
     let job = chooser.choose().await;
     if let Some(learned) = learned {

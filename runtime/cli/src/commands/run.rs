@@ -70,6 +70,7 @@ pub(super) fn run(
     spec.draft |= draft;
     spec.user = user.or(spec.user);
     spec.labels.extend(unique_labels(labels)?);
+    super::switches::add_table_images(&mut spec);
     if spec.rows.is_some() && ending.out.as_ref().and_then(TableFormat::of).is_some() {
         return Err(UserError::new(
             &codes::USAGE,
@@ -129,6 +130,7 @@ pub(super) fn warn_about_agents(spec: &JobSpec) {
     let Ok(roles) = bundles::roles_for_job(spec) else {
         return;
     };
+    super::switches::warn_about_switches(spec, &roles);
     let asking = planner::roles_using_models(spec, &roles);
     let edits = |role| roles.bundle().needs_workspace(role);
     let mut editors = asking.iter().filter(|role| edits(&role.spec));
@@ -164,7 +166,10 @@ pub(super) fn warn_about_agents(spec: &JobSpec) {
         ),
         _ => {}
     }
+    // The input of such a table holds the files that its rows name.
+    let shows_input = spec.uses_images() && spec.rows.is_some();
     if !spec.inputs.is_empty()
+        && !shows_input
         && !asking.is_empty()
         && !roles.bundle().roles.values().any(|role| may_read_input(role))
     {

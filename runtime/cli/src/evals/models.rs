@@ -48,6 +48,10 @@ impl ModelProvider for FaultInjectingProvider {
         self.provider.context_tokens(model)
     }
 
+    fn has_vision(&self, model: &ModelName) -> bool {
+        self.provider.has_vision(model)
+    }
+
     fn price(&self, model: &ModelName) -> Option<Price> {
         self.provider.price(model)
     }

@@ -2,8 +2,9 @@
 
 use anthill_api::Page;
 use anthill_api::team::TeamMember;
-use anthill_api::transcript::{Transcript, TranscriptPart, TranscriptStep};
+use anthill_api::transcript::{ATTACHMENT_PART, Transcript, TranscriptPart, TranscriptStep};
 use anthill_contracts::fault::UserError;
+use anthill_contracts::job::attachment::{Attachment, AttachmentSize};
 use anthill_contracts::job::budget::Usd;
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::knowledge::report::SignalRow;
@@ -141,7 +142,7 @@ async fn messages(visit: &Visit, job: &JobRow, transcript: &Transcript) -> Marku
             @for entry in steps { article.card id=(entry.step.step_id) {
                 h3 { "Step " (entry.step.seq) ": " (entry.title) @if has_failed(entry) { " " (badge("failed")) } }
                 p.muted { (time(entry.step.at)) " · " (usage(entry)) }
-                @for each in &entry.parts { (render_part(each, !raw.is_empty())) }
+                @for each in &entry.parts { (render_part(job, each, !raw.is_empty())) }
             } }
             @if let Some(reuse) = &task.reused { p { "The work was reused from " (job_link(reuse.job_id)) "." } }
             @else if steps.is_empty() { (empty("The task has recorded no model call or tool call.")) }
@@ -153,7 +154,14 @@ async fn messages(visit: &Visit, job: &JobRow, transcript: &Transcript) -> Marku
 }
 
 /// Renders a message part. Role prompts and model responses are Markdown; text from users and tools is shown verbatim.
-fn render_part(part: &TranscriptPart, is_raw: bool) -> Markup {
+fn render_part(job: &JobRow, part: &TranscriptPart, is_raw: bool) -> Markup {
+    if let Some(attachment) = Attachment::parse(&part.text).filter(|_| part.name == ATTACHMENT_PART) {
+        let url = format!("jobs/{}/attachments/{}", job.job_id, attachment.digest);
+        return html! { p { @match attachment.size {
+            AttachmentSize::Pixels(width, height) => a href=(url) { img.attachment src=(url) width=(width) height=(height) loading="lazy" alt="An image that the model was shown"; },
+            _ => a.button href=(url) download="attachment.pdf" { "Download the PDF that the model was shown" },
+        } } };
+    }
     let is_context = part.name == "system" || part.name == "assistant";
     let is_rendered = !is_raw && (is_context || part.name.starts_with("response"));
     html! { details.part open[!is_context] {

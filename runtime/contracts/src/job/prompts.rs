@@ -43,6 +43,10 @@ pub enum TaskWarning {
     CallRefused(String),
     /// A coding agent could not load its session after a restart. Holds the reason.
     SessionLost(String),
+    /// The model did not see an image or a scan that its task refers to. Holds the reason.
+    ImageUnseen(String),
+    /// The answer quotes an image or a scan, which no check can read. Holds the file's path.
+    QuotationUnverified(String),
 }
 
 impl fmt::Display for TaskWarning {
@@ -56,6 +60,10 @@ impl fmt::Display for TaskWarning {
             Self::ContextShortened => "earlier results or turns were left out to fit the context limit",
             Self::SessionLost(reason) => {
                 return write!(f, "its agent started over with its files, because {reason}");
+            }
+            Self::ImageUnseen(reason) => return write!(f, "the model did not see an image or a scan: {reason}"),
+            Self::QuotationUnverified(path) => {
+                return write!(f, "its quotation from `{path}` is unverified, because that is an image or a scan");
             }
             Self::CallRefused(reason) => return write!(f, "one of its requests was refused: {reason}"),
         })

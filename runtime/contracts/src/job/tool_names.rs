@@ -2,6 +2,7 @@
 
 use crate::digest::Digest;
 use crate::job::wait::DELEGATE;
+use crate::job::web::{WEB_FETCH, WEB_SEARCH};
 use crate::ports::tool::{TOOL_NAME_CHARS_MAX, is_tool_name};
 
 /// The default tools of an agent file that has no `tools` key. Tools that change files are offered only in a job with a
@@ -69,10 +70,16 @@ pub const ALIASES: [(&str, &[&str]); 12] = [
     ("all", &DEFAULTS),
 ];
 
+/// Returns [`ALIASES`], followed by the aliases of the web tools.
+pub fn aliases() -> impl Iterator<Item = (&'static str, &'static [&'static str])> {
+    let web: [(&str, &[&str]); 2] = [("webfetch web/fetch", &[WEB_FETCH]), ("websearch", &[WEB_SEARCH])];
+    ALIASES.into_iter().chain(web)
+}
+
 /// Returns the built-in tools that correspond to a coding assistant's tool name.
 pub fn resolve_alias(name: &str) -> &'static [&'static str] {
     let is_alias = |names: &str| names.split(' ').any(|alias| alias.eq_ignore_ascii_case(name));
-    let found = ALIASES.iter().find(|(names, _)| is_alias(names));
+    let found = aliases().find(|(names, _)| is_alias(names));
     found.map_or(&[], |(_, tools)| tools)
 }
 

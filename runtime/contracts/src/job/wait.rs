@@ -38,6 +38,14 @@ pub const LEAD_TOOLS: [&str; 10] = [
     "edit_artifact",
 ];
 
+/// The tool that asks a person a question. The lead handles it like those of [`LEAD_TOOLS`].
+pub const ASK_PERSON: &str = "ask_person";
+
+/// Whether the lead handles the built-in tool with this name.
+pub fn is_lead_tool(name: &str) -> bool {
+    name == ASK_PERSON || LEAD_TOOLS.contains(&name)
+}
+
 /// A tool call that the lead handles, and that may have to wait for its outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Wait {

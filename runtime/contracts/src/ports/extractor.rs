@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::job::attachment::PreparedAttachment;
 use crate::job::document::SkipReason;
 
 /// Extracts the text of documents. The methods may block, and must always return the same text for the same file.
@@ -15,6 +16,12 @@ pub trait Extractor: Send + Sync {
     /// Returns the cells of an XLSX file. Each visible sheet is a named part of the text, and each row is a line that holds
     /// a JSON list of cells. A formula without a stored value becomes a missing cell.
     fn cells(&self, bytes: &[u8]) -> Result<ExtractedText, SkipReason> {
+        let _ = bytes;
+        Err(SkipReason::Binary)
+    }
+
+    /// Converts an image or a PDF to a form that model providers accept.
+    fn attachment(&self, bytes: &[u8]) -> Result<PreparedAttachment, SkipReason> {
         let _ = bytes;
         Err(SkipReason::Binary)
     }

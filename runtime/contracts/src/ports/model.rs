@@ -104,6 +104,7 @@ pub struct RequestHints {
 }
 
 /// An image in a message.
+// For a PDF that a job attaches, `data` is the whole `data:` URL and `media_type` has no meaning.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Image {
@@ -537,6 +538,11 @@ pub trait ModelProvider: Send + Sync {
     /// Returns the size of a model's context window, if it is known.
     fn context_tokens(&self, _model: &ModelName) -> Option<u32> {
         None
+    }
+
+    /// Whether a model can read images.
+    fn has_vision(&self, _model: &ModelName) -> bool {
+        true
     }
 
     /// Returns an error message if the provider's configuration forbids sending this request's [`RawRequest`].

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::codes::{self, Code};
 use crate::digest::{Blob, Digest};
 use crate::fault::{AgentFailure, UserError};
+use crate::job::attachment::{IMAGES_REMEDY, is_image_path};
 use crate::job::document::{
     DocumentKind, DocumentSlice, Encoding, Passage, SkipReason, SkippedFile, SourceRange,
 };
@@ -62,6 +63,21 @@ pub trait InputSources: Send + Sync {
     /// exactly one document matches. Otherwise returns `path` unchanged.
     fn resolve(&self, path: &str) -> Result<String, SourceError> {
         Ok(path.to_owned())
+    }
+
+    /// Whether a document is an image or has scanned pages, so that a model must be shown its file.
+    fn is_visual(&self, _path: &str) -> bool {
+        false
+    }
+
+    /// Returns the start of a file, even if the document is read from its extracted text.
+    fn file_bytes(&self, path: &str, bytes_max: u64) -> Result<Vec<u8>, SourceError> {
+        self.bytes(path, 0, bytes_max)
+    }
+
+    /// Returns the path of the document of the job's input with this index, if that input is a single file.
+    fn file_input(&self, _index: usize) -> Option<String> {
+        None
     }
 
     /// Returns the local path of the input directory, if the job has exactly one.
@@ -207,12 +223,18 @@ impl SourceError {
         if others.len() > NAMED_FILES_MAX {
             causes.push(format!("and {} more", others.len() - NAMED_FILES_MAX));
         }
+        let is_visual = |file: &&SkippedFile| file.reason == SkipReason::Scanned || is_image_path(&file.path);
+        let remedy = if others.iter().any(is_visual) {
+            format!("; for images and scans, use PNG, JPEG or PDF and {IMAGES_REMEDY}")
+        } else {
+            String::new()
+        };
         let colon = if causes.is_empty() { "" } else { ": " };
         Self::NoDocuments {
             inputs: inputs.collect::<Vec<_>>().join(", "),
             skipped: skipped.len(),
             own,
-            causes: format!("{colon}{}", causes.join(", ")),
+            causes: format!("{colon}{}{remedy}", causes.join(", ")),
         }
     }
 

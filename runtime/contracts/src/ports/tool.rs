@@ -19,6 +19,7 @@ use crate::id::{JobId, ScopePath, TaskId, TenantId, ToolCallId};
 use crate::job::budget::Millis;
 use crate::job::document::Passage;
 use crate::job::task::ReasonCode;
+use crate::ports::extractor::Extractor;
 use crate::ports::mcp::{ANSWER_PREFIX, McpCall, McpTransport, has_answers};
 use crate::ports::program::{Program, ProgramFiles};
 use crate::ports::sources::SourcesRef;
@@ -594,6 +595,16 @@ pub trait Toolbox: Send + Sync {
         Box::pin(std::future::ready(WriteOutcome::Blocked(AgentFailure::defect(
             unsupported,
         ))))
+    }
+
+    /// Returns the extractor that prepares attachments, if the node has one.
+    fn extractor(&self) -> Option<Arc<dyn Extractor>> {
+        None
+    }
+
+    /// Whether the web is on for jobs that do not say otherwise.
+    fn is_web_on(&self) -> bool {
+        false
     }
 
     /// Opens a workspace from the blobs that [`InputSources::snapshot`](crate::ports::sources::InputSources::snapshot) returned.

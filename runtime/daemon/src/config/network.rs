@@ -1,6 +1,8 @@
 //! `[network]`: private hosts and the proxy for HTTP tools, MCP servers and webhooks.
 
+use anthill_contracts::secret::SecretRef;
 use anthill_text::network::NetworkRules;
+use anthill_tools::toolbox::WebSettings;
 use reqwest::Url;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -45,6 +47,23 @@ impl NetworkConfig {
             .iter()
             .filter(|proxy| !proxy.starts_with("env:"))
             .try_for_each(|proxy| parse_proxy(proxy).map(drop))
+    }
+}
+
+/// Reads the settings of the web tools from the environment.
+pub fn web_settings() -> WebSettings {
+    const KEY: &str = "ANTHILL_SEARCH_KEY";
+    let read = super::key_from_environment;
+    let key = read(KEY).map(|_| {
+        (
+            "x-subscription-token".to_owned(),
+            SecretRef::Variable(KEY.to_owned()),
+        )
+    });
+    WebSettings {
+        is_on: read("ANTHILL_WEB").is_some_and(|value| ["1", "on", "true"].contains(&value.as_str())),
+        search_url: read("ANTHILL_SEARCH_URL"),
+        search_headers: key.into_iter().collect(),
     }
 }
 

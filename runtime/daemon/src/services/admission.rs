@@ -634,7 +634,12 @@ fn upload_error(error: StoreError) -> UserError {
 /// Packs the documents of `inputs` into an archive, under the names they would have in a local job. If one cannot be
 /// read, the stream's error wraps a [`SourceError`].
 pub fn pack(inputs: Vec<InputSpec>) -> ArchiveStream {
-    spawn_packer(move |out| write_archive(&inputs, out))
+    pack_documents(inputs, false)
+}
+
+/// Like [`pack`], but also packs the images if `has_images`.
+pub fn pack_documents(inputs: Vec<InputSpec>, has_images: bool) -> ArchiveStream {
+    spawn_packer(move |out| write_archive(&inputs, has_images, out))
 }
 
 /// Like [`pack`], but packs the files of a workspace, including empty and binary ones.
@@ -674,7 +679,7 @@ fn spawn_packer(write: impl FnOnce(ChannelWriter) -> io::Result<()> + Send + 'st
     chunks.chain(end).boxed()
 }
 
-fn write_archive(inputs: &[InputSpec], out: ChannelWriter) -> io::Result<()> {
+fn write_archive(inputs: &[InputSpec], has_images: bool, out: ChannelWriter) -> io::Result<()> {
     // Open without an extractor, because the daemon needs the original files and extracts their text itself.
     let sources = FolderSources::open(inputs, SourceLimits::default()).map_err(io::Error::other)?;
     let DocumentListing { documents, skipped } = sources.list().map_err(io::Error::other)?;
@@ -684,7 +689,7 @@ fn write_archive(inputs: &[InputSpec], out: ChannelWriter) -> io::Result<()> {
         .collect();
     let mut unsent = Vec::new();
     for file in skipped {
-        match extractable_file_len(&sources, &file).map_err(io::Error::other)? {
+        match extractable_file_len(&sources, &file, has_images).map_err(io::Error::other)? {
             Some(bytes) => drop(files.insert(file.path, bytes)),
             None => unsent.push(file),
         }
@@ -715,14 +720,18 @@ fn write_archive(inputs: &[InputSpec], out: ChannelWriter) -> io::Result<()> {
 }
 
 /// Returns the length of a file that is not plain text, if its text can be extracted.
-fn extractable_file_len(sources: &FolderSources, file: &SkippedFile) -> Result<Option<u64>, SourceError> {
+fn extractable_file_len(
+    sources: &FolderSources,
+    file: &SkippedFile,
+    has_images: bool,
+) -> Result<Option<u64>, SourceError> {
     if !matches!(file.reason, SkipReason::Binary | SkipReason::UnknownEncoding) {
         return Ok(None);
     }
     let bytes = sources.bytes(&file.path, 0, SourceLimits::default().file_bytes_max)?;
-    Ok(boot::extractor()
-        .recognizes(&file.path, &bytes)
-        .then_some(bytes.len() as u64))
+    let is_readable =
+        has_images && anthill_documents::is_image(&bytes) || boot::extractor().recognizes(&file.path, &bytes);
+    Ok(is_readable.then_some(bytes.len() as u64))
 }
 
 /// A reader of a source file. It yields exactly the number of bytes that the file had when it was listed.

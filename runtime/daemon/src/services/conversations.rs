@@ -30,6 +30,7 @@ use super::rows;
 use crate::local_node::LocalNode;
 
 mod access;
+mod attachments;
 mod driver;
 pub(crate) mod erasure;
 mod feedback;

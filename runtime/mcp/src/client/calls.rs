@@ -18,7 +18,7 @@ use rmcp::{Peer, RoleClient, ServiceError};
 use serde_json::{Value, json};
 
 use super::connection::McpConnection;
-use super::results::result_text;
+use super::results::{inline_attachments, result_text};
 
 /// Maximum number of times that a server may request input in one call.
 const ROUNDS_MAX: usize = 10;
@@ -56,7 +56,7 @@ pub(super) async fn call(
         params.set_traceparent(&span.to_string());
     }
     for _ in 0..ROUNDS_MAX {
-        let result = match request(connection, params.clone()).await {
+        let mut result = match request(connection, params.clone()).await {
             Ok(result) => result,
             Err(error) => return failure_outcome(connection, &error),
         };
@@ -77,7 +77,12 @@ pub(super) async fn call(
                     WriteOutcome::Unknown(format!("the server reported an error: {text}"))
                 };
             }
-            _ => return WriteOutcome::Done(reporter.redact(&result_text(&result, context.needs_whole))),
+            _ => {
+                if context.accepts_images() {
+                    inline_attachments(&mut result);
+                }
+                return WriteOutcome::Done(reporter.redact(&result_text(&result, context.needs_whole)));
+            }
         }
         let mut responses = BTreeMap::new();
         for (id, request) in result["inputRequests"].as_object().into_iter().flatten() {

@@ -1,4 +1,4 @@
-//! Converts the result of a call to text. Images and audio are replaced by placeholders.
+//! Converts the result of a call to text. Images become `data:` URLs or placeholders, and audio a placeholder.
 
 use serde_json::Value;
 
@@ -37,6 +37,26 @@ pub(super) fn result_text(result: &Value, is_for_program: bool) -> String {
         _ if text.is_empty() => structured.to_string(),
         _ if is_same(structured) || wrapped.is_some_and(is_same) || is_for_program => text,
         _ => format!("{text}\n{structured}"),
+    }
+}
+
+/// Replaces a result's images and PDFs with text blocks that hold their `data:` URLs.
+pub(super) fn inline_attachments(result: &mut Value) {
+    let blocks = result.get_mut("content").and_then(Value::as_array_mut);
+    for block in blocks.into_iter().flatten() {
+        let content = block.get("resource").unwrap_or(block);
+        let media_type = content["mimeType"]
+            .as_str()
+            .filter(|kind| kind.starts_with("image/") || *kind == "application/pdf");
+        if let Some((media_type, data)) =
+            media_type.zip(content["data"].as_str().or(content["blob"].as_str()))
+        {
+            *block = format!(
+                "data:{media_type};base64,{}",
+                data.replace(char::is_whitespace, "")
+            )
+            .into();
+        }
     }
 }
 

@@ -93,6 +93,7 @@ fn parse_entry(fields: &Value) -> Option<PriceTableEntry> {
         },
         context_tokens: tokens("max_input_tokens"),
         output_tokens_max: tokens("max_output_tokens"),
+        vision: fields["supports_vision"].as_bool(),
     })
 }
 

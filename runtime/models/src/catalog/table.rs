@@ -30,6 +30,8 @@ pub(super) struct PriceTableEntry {
     pub(super) context_tokens: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) output_tokens_max: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) vision: Option<bool>,
 }
 
 /// An error reading a price table.

@@ -47,6 +47,8 @@ pub struct ModelOptions {
     pub context_tokens: Option<u32>,
     /// The largest output limit that the model accepts, in tokens. Default: from the price table.
     pub output_tokens_max: Option<u32>,
+    /// Whether the model reads images. Default: from the price table, and otherwise no.
+    pub vision: Option<bool>,
     /// Fields merged into the body of every request, overriding the provider's. Default: none.
     pub body: Map<String, Value>,
     /// Headers added to every request, overriding the provider's. Default: none.

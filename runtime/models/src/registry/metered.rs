@@ -81,6 +81,10 @@ impl ModelProvider for MeteredProvider {
         self.inner.price(model)
     }
 
+    fn has_vision(&self, model: &ModelName) -> bool {
+        self.inner.has_vision(model)
+    }
+
     fn api(&self, model: &ModelName) -> Option<ModelApi> {
         self.inner.api(model)
     }

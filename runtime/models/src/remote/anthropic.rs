@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use anthill_contracts::job::attachment::PDF_PREFIX;
 use anthill_contracts::ports::model::{Effort, Message, StopReason, ToolChoice};
 use anthill_contracts::ports::tool::ToolSpec;
 use serde_json::{Map, Value, json};
@@ -90,6 +91,10 @@ fn role_and_blocks(wire: &BodyContext<'_>, position: usize, turn: &Message) -> (
         Message::User { text, images } => {
             let mut blocks = wire.text_parts("text", position, text);
             blocks.extend(images.iter().map(|image| {
+                if let Some(data) = image.data.strip_prefix(PDF_PREFIX) {
+                    let source = json!({ "type": "base64", "media_type": "application/pdf", "data": data });
+                    return json!({ "type": "document", "source": source });
+                }
                 let source = json!({ "type": "base64", "media_type": image.media_type, "data": image.data });
                 json!({ "type": "image", "source": source })
             }));

@@ -4,6 +4,7 @@
 //! finish reason. `data: [DONE]` is not enough: some gateways send it after losing their upstream, and some never send
 //! it. Non-streamed responses are also accepted, because some servers never stream.
 
+use anthill_contracts::job::attachment::PDF_PREFIX;
 use anthill_contracts::ports::model::{Message, StopReason, ToolChoice};
 use anthill_contracts::ports::tool::{ToolCall, ToolSpec};
 use serde_json::{Map, Value, json};
@@ -79,7 +80,13 @@ fn encode_message(wire: &BodyContext<'_>, position: usize, message: &Message) ->
             parts.extend(
                 images
                     .iter()
-                    .map(|image| json!({ "type": "image_url", "image_url": { "url": data_url(image) } })),
+                    .map(|image| {
+                        if image.data.starts_with(PDF_PREFIX) {
+                            json!({ "type": "file", "file": { "filename": "attachment.pdf", "file_data": image.data } })
+                        } else {
+                            json!({ "type": "image_url", "image_url": { "url": data_url(image) } })
+                        }
+                    }),
             );
             json!({ "role": "user", "content": parts })
         }

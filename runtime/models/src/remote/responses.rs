@@ -4,6 +4,7 @@
 //! Deltas are only used to show output as it arrives. The response is built from the finished items, because
 //! only they contain the complete encrypted reasoning.
 
+use anthill_contracts::job::attachment::PDF_PREFIX;
 use anthill_contracts::ports::model::{Message, StopReason, ToolChoice};
 use anthill_contracts::ports::tool::ToolSpec;
 use serde_json::{Value, json};
@@ -80,9 +81,13 @@ fn add_items(wire: &BodyContext<'_>, position: usize, message: &Message, items: 
     match message {
         Message::User { text, images } => {
             let mut parts = wire.text_parts("input_text", position, text);
-            parts.extend(images.iter().map(
-                |image| json!({ "type": "input_image", "image_url": data_url(image), "detail": "auto" }),
-            ));
+            parts.extend(images.iter().map(|image| {
+                if image.data.starts_with(PDF_PREFIX) {
+                    json!({ "type": "input_file", "filename": "attachment.pdf", "file_data": image.data })
+                } else {
+                    json!({ "type": "input_image", "image_url": data_url(image), "detail": "auto" })
+                }
+            }));
             items.push(json!({ "type": "message", "role": "user", "content": parts }));
         }
         Message::Assistant {

@@ -59,3 +59,33 @@ fn listed_name_is_direct_and_allows_http_on_its_port() {
         );
     }
 }
+
+#[test]
+fn a_page_must_be_public_or_listed() {
+    let mut rules = NetworkRules::default();
+    for entry in ["wiki.corp", "10.1.0.0/16", "169.254.0.0/16"] {
+        rules.allow(entry).expect("it is valid");
+    }
+    let requested = |url: &str| {
+        rules
+            .page_url(url.parse().expect("it is valid"))
+            .ok()
+            .map(String::from)
+    };
+    assert_eq!(
+        requested("http://example.org/a#b").expect("it is valid"),
+        "https://example.org/a"
+    );
+    for url in [
+        "http://wiki.corp/",
+        "http://10.1.2.3:8080/",
+        "https://example.org:8443/",
+    ] {
+        assert_eq!(requested(url).expect("it is valid"), url);
+    }
+    let refused = "http://127.0.0.1/ http://2130706433/ http://0x7f.1/ http://[::1]/ http://[::ffff:10.2.0.1]/ http://0.0.0.0/ \
+        https://10.2.0.1/ http://169.254.169.254/ file:///etc/passwd ftp://example.org/ https://me:secret@example.org/";
+    for url in refused.split(' ') {
+        assert_eq!(requested(url), None, "{url}");
+    }
+}

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anthill_contracts::fault::AgentFailure;
+use anthill_contracts::job::attachment::PDF_PREFIX;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::mcp::McpCall;
 use anthill_contracts::ports::program::{ProgramEnv, Programs};
@@ -29,6 +30,7 @@ use super::output::OUTPUT_BYTES_MAX;
 mod http;
 mod programs;
 mod skills;
+pub(super) mod web;
 mod writes;
 
 /// Maximum size of a result. A model reads it in pages.
@@ -253,7 +255,7 @@ impl ReadRetries {
 /// Converts the `WriteOutcome` that MCP and function calls return into the result of a read-only tool.
 fn read_result(outcome: WriteOutcome) -> Result<String, ToolOutput> {
     Err(match outcome {
-        WriteOutcome::Done(text) if text.len() > RESULT_BYTES_MAX => result_too_long(),
+        WriteOutcome::Done(text) if text_bytes(&text) > RESULT_BYTES_MAX => result_too_long(),
         WriteOutcome::Done(text) => return Ok(text),
         WriteOutcome::NoEffect(text) => ToolOutput::failure(text),
         WriteOutcome::NotSent(text)
@@ -265,6 +267,12 @@ fn read_result(outcome: WriteOutcome) -> Result<String, ToolOutput> {
             ..ToolOutput::failure(question)
         },
     })
+}
+
+/// Returns the size of a result without the lines that are attachments, which have their own limit.
+fn text_bytes(result: &str) -> usize {
+    let is_attachment = |line: &&str| line.starts_with("data:image/") || line.starts_with(PDF_PREFIX);
+    result.len() - result.lines().filter(is_attachment).map(str::len).sum::<usize>()
 }
 
 fn timeout_message(name: &str, seconds: u32) -> String {

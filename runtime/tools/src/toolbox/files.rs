@@ -1,11 +1,15 @@
 //! The `list_files` and `read_file` tools, which list a job's documents and read their raw content.
 
+use anthill_contracts::job::attachment::{FILE_BYTES_MAX, PDF_PREFIX, is_attachment_path};
 use anthill_contracts::job::document::{DocumentKind, DocumentSlice, Encoding, Passage};
 use anthill_contracts::ports::sources::Document;
 use anthill_contracts::ports::tool::ToolOutput;
+use anthill_documents::is_pdf;
 use anthill_text::{encoding, name};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use schemars::JsonSchema;
 use serde::Deserialize;
+use serde_json::Value;
 
 use super::RunBuiltinTool;
 use super::input_cache::InputView;
@@ -158,6 +162,33 @@ impl ReadFile {
             note: None,
         }
     }
+}
+
+/// Returns the result of `read_file` if its path names an image or a scan.
+pub(super) fn read_image(view: &InputView, arguments: &Value) -> Option<Result<ToolOutput, String>> {
+    let given = arguments["path"].as_str()?;
+    let path = match view.document(given) {
+        Ok(document) if view.sources().is_visual(&document.path) => document.path,
+        // A workspace lists only its text files.
+        Err(_) if is_attachment_path(given) => given.trim_start_matches("./").to_owned(),
+        _ => return None,
+    };
+    let bytes = view.sources().file_bytes(&path, FILE_BYTES_MAX as u64 + 1).ok()?;
+    Some(Ok(ToolOutput::success(format!(
+        "{}:\n{}",
+        name::for_display(&path),
+        data_url(&bytes)
+    ))))
+}
+
+/// Encodes a file for the agent to attach. The agent detects an image's format by its content.
+pub(super) fn data_url(bytes: &[u8]) -> String {
+    let prefix = if is_pdf(bytes) {
+        PDF_PREFIX
+    } else {
+        "data:image/unknown;base64,"
+    };
+    prefix.to_owned() + &BASE64_STANDARD.encode(bytes)
 }
 
 /// The text of a file range, narrowed to character boundaries.

@@ -17,6 +17,7 @@ use serde_json::json;
 use tokio::time::sleep;
 use tracing::warn;
 
+use super::attachments::with_attachments;
 use super::log::{ConversationAddress, ConversationLog};
 use super::notes::UserNotes;
 use super::outcome::{failure_event, is_transient};
@@ -215,7 +216,7 @@ impl ConversationService {
             return Ok(DriverAction::Append(failure_event(turn, cause), Attachment::None));
         }
         let spec = if turn.to.is_some() {
-            JobSpec::clone(&turn.spec)
+            with_attachments(&turn.spec, usize::MAX)
         } else {
             summary_job(&turn.spec)?
         };
@@ -239,7 +240,26 @@ impl ConversationService {
         }
         let submitted = match submitted {
             Some(submitted) => submitted,
-            None => control.submit(Submission { spec, key }).await,
+            None => {
+                control
+                    .submit(Submission {
+                        spec,
+                        key: key.clone(),
+                    })
+                    .await
+            }
+        };
+        let submitted = match submitted {
+            // The file of an earlier message may have expired or been erased.
+            Err(problem) if problem.code == &codes::UPLOAD_NOT_FOUND && turn.to.is_some() => {
+                control
+                    .submit(Submission {
+                        spec: with_attachments(&turn.spec, 0),
+                        key,
+                    })
+                    .await
+            }
+            submitted => submitted,
         };
         let submitted = submitted.map_err(|problem| {
             // Shorten the error, which may reveal details of the operator's files that the job's submitter

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
+use anthill_contracts::job::attachment::attached_uploads;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::conversations::{
-    ConversationEntry, ConversationEvent, ConversationSettings, MessageSource, NewMessage, check_label,
+    ConversationEntry, ConversationEvent, ConversationSettings, IfBusy, MessageSource, NewMessage,
+    check_label,
 };
 use anthill_contracts::ports::identity::{Caller, CallerRole};
 use anthill_supervisors::conversation::{Attachment, Sender, not_found};
@@ -35,6 +37,16 @@ impl ConversationService {
         let mut log = self
             .open_or_create(key, message.settings.as_mut(), &sender.caller)
             .await?;
+        if from == MessageSource::User
+            && attached_uploads(&message.text).next().is_some()
+            && let Some(settings) = message.settings.as_ref().or(log.state.settings.as_deref())
+        {
+            Box::pin(self.check_attachments(&message.text, &settings.job, &sender.caller)).await?;
+            // A turn that has started cannot gain inputs.
+            if message.if_busy == IfBusy::Steer {
+                message.if_busy = IfBusy::Queue;
+            }
+        }
         self.schedule_fallback_wake(&log.address).await?;
         let entry = loop {
             if let Some(entry) = self.find_duplicate(&log, &message).await? {

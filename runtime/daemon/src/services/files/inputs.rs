@@ -179,7 +179,8 @@ impl DaemonFiles {
         own.add_upload_dir(generated_files::resolve_links(&UploadFolder::root_in(
             &self.data_dir.join(CACHE),
         )));
-        let sources = boot::open_inputs(&inputs, SourceLimits::from_spec(&spec.work), &self.data_dir)?;
+        let sources = boot::open_inputs(&inputs, SourceLimits::from_spec(&spec.work), &self.data_dir)?
+            .with_images(spec.uses_images());
         Ok(Arc::new(sources.with_labels(&labels).without_generated(own)))
     }
 }

@@ -31,9 +31,11 @@ use rustls_platform_verifier::BuilderVerifierExt as _;
 use serde_json::{Map, Value};
 
 use self::dns::{FilteringResolver, PrivateAddressError, SystemResolver, checked_proxy};
+pub(super) use self::page::Download;
 use super::{RESULT_BYTES_MAX, ReadRetries, result_too_long, truncate_failure};
 
 mod dns;
+mod page;
 mod send;
 
 const REDIRECTS_MAX: usize = 5;

@@ -25,7 +25,7 @@ use anthill_contracts::job::rows::RowsSpec;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::LedgerEntry;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::job::wait::LEAD_TOOLS;
+use anthill_contracts::job::wait::is_lead_tool;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::policy::{CallFacts, PolicyRuling};
 use anthill_contracts::ports::tool::{BundleTool, EffectClass, ToolCall, ToolOutput};
@@ -49,9 +49,7 @@ pub(crate) struct PendingCall<'a> {
 
 impl PendingCall<'_> {
     fn is_for_lead(&self) -> bool {
-        self.tool.is_none()
-            && self.intent.declared_step.is_none()
-            && LEAD_TOOLS.contains(&self.intent.call.tool.as_str())
+        self.tool.is_none() && self.intent.declared_step.is_none() && is_lead_tool(&self.intent.call.tool)
     }
 
     pub(crate) fn effect(&self) -> EffectClass {
@@ -78,6 +76,8 @@ pub(crate) enum AfterStop {
 
 impl<B: MutantConfig> Lead<B> {
     pub(crate) fn on_call(&mut self, cx: LeadContext, from: AgentKey, intent: &CallIntent) {
+        let routed = self.with_routed_role(from, intent);
+        let intent = routed.as_ref().unwrap_or(intent);
         if self.try_replay_wait(from, intent) {
             return;
         }

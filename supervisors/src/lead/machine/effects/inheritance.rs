@@ -328,7 +328,15 @@ impl Inheritance {
         question
             .answer
             .clone()
-            .filter(|_| **asked == *node && question.wording.as_deref() == rendered_question)
+            // The `part` of an agent's question has IDs that belong to its own job.
+            .filter(|_| {
+                **asked
+                    == PlanNode {
+                        part: asked.part.clone(),
+                        ..node.clone()
+                    }
+                    && question.wording.as_deref() == rendered_question
+            })
     }
 }
 

@@ -33,6 +33,9 @@ fn affected_nodes(job: &JobState, choice: &SubmissionChoice) -> Vec<usize> {
         ChoiceSubject::Role => node.needs.is_some() && node.role.as_deref() == choice.taken.split('@').next(),
     };
     nodes_where(job, |node| {
+        if node.parent().is_some() {
+            return choice.node.as_ref() == Some(&node.id);
+        }
         node.part.is_none() && has_taken(node) && choice.node.as_ref().is_none_or(|name| is_named(node, name))
     })
 }

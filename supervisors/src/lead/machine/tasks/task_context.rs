@@ -19,6 +19,7 @@ use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::TaskState;
 use anthill_contracts::job::step::{StepKind, StepPhase, StepRecord};
 use anthill_contracts::job::task::TaskStatus;
+use anthill_contracts::job::web::WEB_FETCH;
 use anthill_contracts::ports::model::Price;
 use anthill_contracts::ports::tool::ToolSpec;
 use anthill_contracts::trace::JobTrace;
@@ -36,7 +37,7 @@ use crate::lead::machine::inputs::node_inputs::{
 use crate::lead::machine::mutants::LeadMutants;
 use crate::lead::machine::plan::invalidation::unread_reason_text;
 use crate::lead::machine::plan::lookup::{MemoLookup, PartialResult};
-use crate::lead::machine::plan::parts::{owning_ensemble, peers};
+use crate::lead::machine::plan::parts::{owning_ensemble, peers, root_task};
 use crate::lead::machine::plan::plan_progress::PlanProgress;
 use crate::lead::machine::plan::planning::{PlanProposal, PlanRequest};
 use crate::lead::machine::teams::changes::{self, ArtifactOwners, outputs_for};
@@ -129,6 +130,11 @@ impl<'a> TaskContext<'a> {
             } else {
                 coverage(self.job, Some(node))
             },
+            pages: if spec.uses_web() {
+                self.fetched_pages(key.task_id)
+            } else {
+                Vec::new()
+            },
             receipt: self.agent_receipt(key),
             worker_check: task
                 .steps
@@ -148,6 +154,22 @@ impl<'a> TaskContext<'a> {
                 step.phase == StepPhase::Review && step.round == round
             }),
         })
+    }
+
+    /// Returns the outputs of the `web_fetch` calls that a task may quote. The work on an item sees only its own pages.
+    fn fetched_pages(&self, task_id: TaskId) -> Vec<Digest> {
+        let root = root_task(self.job, task_id);
+        let is_item = self.job.tasks[&root].item.is_some();
+        let tasks = self
+            .job
+            .tasks
+            .iter()
+            .filter(|(other, _)| !is_item || root_task(self.job, **other) == root);
+        let fetches = tasks
+            .flat_map(|(_, task)| &task.steps)
+            .filter(|step| matches!(&step.kind, StepKind::Tool { tool, ok: true, .. } if tool == WEB_FETCH));
+        let pages: BTreeSet<Digest> = fetches.map(|step| step.answer).collect();
+        pages.into_iter().collect()
     }
 
     pub(crate) fn worker_task(
@@ -398,7 +420,11 @@ impl<'a> TaskContext<'a> {
     /// Returns an `ask` node's question template, unless it is plain text with no outputs to show.
     fn question_draft(&self, node: &PlanNode) -> Option<QuestionDraft> {
         const OUTPUTS_MAX: usize = 1000;
-        let template = node.instructions.clone().filter(|_| node.kind == NodeKind::Ask)?;
+        // An agent's question is plain text.
+        let template = node
+            .instructions
+            .clone()
+            .filter(|_| node.kind == NodeKind::Ask && node.part.is_none())?;
         let subjects = self
             .progress
             .dep_indexes(self.job.node_index(&node.id)?)

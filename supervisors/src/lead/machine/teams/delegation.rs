@@ -23,6 +23,7 @@ use anthill_contracts::ports::policy::PolicyRuling;
 
 use super::changes::newest_for_subtask;
 use super::coordination::{open_waits, timed_waits};
+use super::person::question_outcome;
 use crate::lead::machine::effects::dispatch::PendingCall;
 use crate::lead::machine::effects::history::{forbids_retry, relayed_writes};
 use crate::lead::machine::plan::parts::{
@@ -240,6 +241,7 @@ impl<B: MutantConfig> Lead<B> {
             .zip(&first.following)
             .map_while(|(before, (call_id, call))| {
                 let intent = CallIntent {
+                    routes: first.routes.clone(),
                     call_id: *call_id,
                     call: Arc::new(call.clone()),
                     reason: first.reason.clone(),
@@ -249,7 +251,10 @@ impl<B: MutantConfig> Lead<B> {
                     following: Vec::new(),
                     loaded: None,
                 };
-                let call = LeadCall::parse(call).ok()?;
+                let intent = self.with_routed_role(from, &intent).unwrap_or(intent);
+                let call = LeadCall::parse(&intent.call)
+                    .ok()
+                    .filter(|_| intent.refusal.is_none())?;
                 let ruling = self.evaluate_policy_after(
                     &PendingCall {
                         from,
@@ -318,6 +323,9 @@ impl<B: MutantConfig> Lead<B> {
         let job = &self.journal.job;
         let task_id = *job.nodes[index].tasks.first()?;
         let task = job.tasks.get(&task_id).filter(|task| task.status.is_terminal())?;
+        if job.node_of(task_id)?.1.kind == NodeKind::Ask {
+            return Some(question_outcome(job, task_id));
+        }
         let below = node_tasks(job, &with_subtasks(job, vec![index]));
         // The cost of a cancelled child job and the outcome of a write are known only once they have ended.
         if below.iter().any(|below| self.has_open_write(*below))

@@ -10,11 +10,11 @@ use anthill_actors::agent::{AgentCommand, AgentKey, AgentKind};
 use anthill_actors::dispatch::{CallIntent, CallOrder};
 use anthill_actors::lead_tools::{LeadCall, Seconds};
 use anthill_contracts::digest::Digest;
-use anthill_contracts::id::{TaskId, ToolCallId};
+use anthill_contracts::id::TaskId;
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::state::WaitState;
-use anthill_contracts::job::wait::{LEAD_TOOLS, Wait, WaitOutcome, WaitRequest};
+use anthill_contracts::job::wait::{Wait, WaitOutcome, WaitRequest, is_lead_tool};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput, canonical_json};
 
@@ -89,14 +89,18 @@ impl<B: MutantConfig> Lead<B> {
     }
 
     fn request_digest(&self, task_id: TaskId, intent: &CallIntent) -> Option<Digest> {
-        let is_of_program = !self.runs_model(task_id)
-            && intent.declared_step.is_none()
-            && LEAD_TOOLS.contains(&intent.call.tool.as_str());
+        let is_of_program =
+            !self.runs_model(task_id) && intent.declared_step.is_none() && is_lead_tool(&intent.call.tool);
         is_of_program.then(|| {
-            Digest::of_parts([
-                intent.call.tool.as_bytes(),
-                canonical_json(&intent.call.args).as_bytes(),
-            ])
+            let mut args = intent.call.args.clone();
+            // The same needs may be routed to another role after a restart.
+            if args["needs"]
+                .as_str()
+                .is_some_and(|needs| intent.routes.contains_key(needs))
+            {
+                args["role"].take();
+            }
+            Digest::of_parts([intent.call.tool.as_bytes(), canonical_json(&args).as_bytes()])
         })
     }
 
@@ -162,7 +166,7 @@ impl<B: MutantConfig> Lead<B> {
     fn prepare_wait(
         &mut self,
         task_id: TaskId,
-        call_id: ToolCallId,
+        intent: &CallIntent,
         call: LeadCall,
     ) -> Result<(WaitRequest, Option<u64>), String> {
         let or = |given: Option<Seconds>, default: u64| given.map_or(default, |given| given.ms);
@@ -172,9 +176,21 @@ impl<B: MutantConfig> Lead<B> {
                 task,
                 role,
                 wait_seconds,
+                ..
             } => {
-                let node = self.delegate(task_id, call_id, role.as_deref(), &task)?;
+                let node = self.delegate(task_id, intent.call_id, role.as_deref(), &task)?;
+                self.record_route(intent, &node, role.as_deref());
                 (WaitRequest::Subtask { node }, wait_seconds.map(|given| given.ms))
+            }
+            LeadCall::AskPerson {
+                question,
+                choices,
+                wait_seconds,
+            } => {
+                let choices = choices.into_iter().flatten().map(|choice| choice.0).collect();
+                let wait_ms = wait_seconds.map(|given| given.ms);
+                let node = self.add_question(task_id, intent.call_id, &question, choices, wait_ms)?;
+                (WaitRequest::Subtask { node }, None)
             }
             LeadCall::Lock {
                 name,
@@ -234,7 +250,7 @@ impl<B: MutantConfig> Lead<B> {
 
     /// Starts waiting for a call, and for any delegations that run concurrently with it.
     fn start_waits(&mut self, from: AgentKey, intent: &CallIntent, call: LeadCall) -> Result<(), String> {
-        let is_subtask = matches!(call, LeadCall::Delegate { .. });
+        let is_subtask = matches!(call, LeadCall::Delegate { .. } | LeadCall::AskPerson { .. });
         let beside = self.concurrent_delegations(from, intent);
         self.start_wait(from.task_id, intent, call)?;
         for (intent, call, ruling) in beside {
@@ -269,7 +285,7 @@ impl<B: MutantConfig> Lead<B> {
     }
 
     fn start_wait(&mut self, task_id: TaskId, intent: &CallIntent, call: LeadCall) -> Result<(), String> {
-        let (wanted, wait_ms) = self.prepare_wait(task_id, intent.call_id, call)?;
+        let (wanted, wait_ms) = self.prepare_wait(task_id, intent, call)?;
         self.record_wait(task_id, intent, wanted, wait_ms);
         Ok(())
     }

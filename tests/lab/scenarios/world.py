@@ -1,11 +1,17 @@
 """A folder with a project, a bundle and a daemon, in which one scenario runs."""
 
+import argparse
 import json
 import os
+import re
 import shutil
 import subprocess
+import sys
+import tempfile
 import time
+import traceback
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -150,3 +156,51 @@ class World:
             if is_agent and is_own:
                 found.append(int(entry.name))
         return found
+
+
+Scenario = Callable[[World], None]
+
+
+def guide_scripts(name: str) -> list[str]:
+    """Returns the `bash` blocks of a guide."""
+    text = (ROOT / f"docs/guides/{name}.md").read_text()
+    return re.findall(r"```bash\n(.*?)```", text, re.DOTALL)
+
+
+def argument_parser(description: str | None) -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(description=description)
+    parser.add_argument("only", nargs="*", help="the scenarios to run")
+    parser.add_argument("--anthill", type=Path, required=True)
+    parser.add_argument("--keep", action="store_true", help="keep the folders")
+    return parser
+
+
+def run_all(
+    scenarios: list[tuple[str, Scenario]],
+    options: argparse.Namespace,
+    agent: str,
+    kind: str,
+) -> None:
+    """Runs the chosen scenarios, each in its own world, and exits."""
+
+    def passes(entry: tuple[str, Scenario]) -> bool:
+        name, scenario = entry
+        folder = Path(tempfile.mkdtemp(prefix=f"{name}-"))
+        world = World(folder, options.anthill.resolve(), agent, kind)
+        began = time.monotonic()
+        try:
+            scenario(world)
+        except Exception:  # noqa: BLE001
+            shown = world.shell("anthill job show job_", None)
+            print(f"FAIL  {name} in {folder}\n{traceback.format_exc()}{shown}")
+            return False
+        finally:
+            world.close()
+        print(f"ok    {name}, {time.monotonic() - began:.0f} s", flush=True)
+        if not options.keep:
+            shutil.rmtree(folder)
+        return True
+
+    chosen = [entry for entry in scenarios if entry[0] in (options.only or entry)]
+    with ThreadPoolExecutor(2) as pool:
+        sys.exit(not chosen or not all(list(pool.map(passes, chosen))))

@@ -1,14 +1,18 @@
-"""A model provider for three protocols that follows scripts, and a service that counts writes.
+"""A model provider for three protocols that follows scripts, a web site, and a service that counts writes.
 
 It keeps no conversation. Its reply is the first round of a script that the request lacks, so an agent whose session
 is older than its files repeats an edit, and the patch shows it.
 """
 
 import json
+import os
+import random
 import threading
+import uuid
 from collections.abc import Callable
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from typing import Any
 
 # A command, or a tool's name and arguments.
@@ -107,6 +111,12 @@ def responses_events(text: str, calls: list[Event]) -> list[Event]:
     ]
 
 
+def embedding(text: str) -> list[float]:
+    """Returns a vector that is unrelated to all others, except that money and refunds mean the same."""
+    chance = random.Random("refund" if "refund" in text or "money" in text else text)
+    return [chance.gauss(0, 1) for _ in range(1024)]
+
+
 class Provider(ThreadingHTTPServer):
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
@@ -115,8 +125,13 @@ class Provider(ThreadingHTTPServer):
         self.answer: Callable[[str], str] = lambda _: "Done."
         self.on_request: Callable[[], None] = lambda: None
         self.status = 200
+        # Whether requests are saved for the check against the vendors' types.
+        self.captures = False
         self.requests: list[str] = []
         self.writes: list[str] = []
+        # The status, headers and body for each path of a GET, and the paths that were requested.
+        self.pages: dict[str, tuple[int, dict[str, str], bytes]] = {}
+        self.fetches: list[tuple[str, dict[str, str]]] = []
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def handle_error(self, request: object, client_address: object) -> None:
@@ -150,6 +165,17 @@ class Handler(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body.encode())
 
+    def do_GET(self) -> None:
+        self.server.fetches.append((self.path, dict(self.headers)))
+        status, headers, body = self.server.pages.get(
+            self.path.split("?")[0], (404, {}, b"")
+        )
+        self.send_response(status)
+        for name, value in headers.items():
+            self.send_header(name, value)
+        self.end_headers()
+        self.wfile.write(body)
+
     def do_POST(self) -> None:
         request = self.rfile.read(int(self.headers["content-length"])).decode()
         if self.path == "/notify":
@@ -159,7 +185,16 @@ class Handler(BaseHTTPRequestHandler):
             ):
                 self.server.writes.append(request)
             return self.send(200, "application/json", '"sent"')
+        if self.path.endswith("/embeddings"):
+            texts = enumerate(json.loads(request)["input"])
+            data = [{"index": n, "embedding": embedding(text)} for n, text in texts]
+            return self.send(200, "application/json", json.dumps({"data": data}))
         self.server.requests.append(request)
+        if directory := os.environ.get("ANTHILL_CAPTURE"):
+            endpoint = self.path.removeprefix("/v1")
+            line = json.dumps({"endpoint": endpoint, "body": json.loads(request)})
+            if self.server.captures:
+                Path(directory, f"{uuid.uuid4()}.jsonl").write_text(line)
         self.server.on_request()
         if self.server.status != 200:
             error = json.dumps({"error": {"message": "the provider objects"}})

@@ -1,30 +1,18 @@
 """Runs coding agents as roles against a scripted provider. Claude Code and Codex must be on PATH to be chosen."""
 
-import argparse
 import functools
 import os
 import random
 import re
-import shutil
 import signal
 import subprocess
-import sys
-import tempfile
 import threading
 import time
-import traceback
-from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 from provider import TOKENS_IN, TOKENS_OUT, Call, Round
-from world import ROOT, World, wait_for
+from world import Scenario, World, argument_parser, guide_scripts, run_all, wait_for
 
-GUIDE = re.findall(
-    r"```bash\n(.*?)```",
-    (ROOT / "docs/guides/coding-agents.md").read_text(),
-    re.DOTALL,
-)
+GUIDE = guide_scripts("coding-agents")
 NOTIFY: Call = ("notify", {"text": "halfway"})
 
 
@@ -361,7 +349,6 @@ def kill(world: World, seed: int) -> None:
     print(f"      model calls paid twice: {len(world.provider.requests) - 5}")
 
 
-Scenario = Callable[[World], None]
 SHARED: list[Scenario] = [guide, transcript, secrets, rejection, approvals, withheld]
 SHARED += [writes, delegation, budget, refusal, cancel, chat]
 SHARED += [edit_with_delegation, repeated_denial]
@@ -376,40 +363,18 @@ NATIVE = {"toy": "openai", "claude": "anthropic", "codex": "responses"}
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("only", nargs="*", help="the scenarios to run")
-    parser.add_argument("--anthill", type=Path, required=True)
+    parser = argument_parser(__doc__)
     parser.add_argument("--agent", choices=NATIVE, default="toy")
     parser.add_argument("--provider", choices=NATIVE.values())
     parser.add_argument("--kills", type=int, default=4)
-    parser.add_argument("--keep", action="store_true", help="keep the folders")
     options = parser.parse_args()
     scenarios = [(each.__name__, each) for each in SHARED + OWN[options.agent]]
     for seed in range(options.kills):
         scenarios.append(("kill", functools.partial(kill, seed=seed)))
 
-    def passes(entry: tuple[str, Scenario]) -> bool:
-        name, scenario = entry
-        folder = Path(tempfile.mkdtemp(prefix=f"{name}-"))
-        kind = options.provider or NATIVE[options.agent]
-        world = World(folder, options.anthill.resolve(), options.agent, kind)
-        began = time.monotonic()
-        try:
-            scenario(world)
-        except Exception:  # noqa: BLE001
-            shown = world.shell("anthill job show job_", None)
-            print(f"FAIL  {name} in {folder}\n{traceback.format_exc()}{shown}")
-            return False
-        finally:
-            world.close()
-        print(f"ok    {name}, {time.monotonic() - began:.0f} s", flush=True)
-        if not options.keep:
-            shutil.rmtree(folder)
-        return True
-
-    chosen = [entry for entry in scenarios if entry[0] in (options.only or entry)]
-    with ThreadPoolExecutor(2) as pool:
-        sys.exit(not chosen or not all(list(pool.map(passes, chosen))))
+    run_all(
+        scenarios, options, options.agent, options.provider or NATIVE[options.agent]
+    )
 
 
 if __name__ == "__main__":

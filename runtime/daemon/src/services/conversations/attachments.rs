@@ -1,0 +1,67 @@
+//! The files that chat messages attach. Each is an upload, which becomes an input of the turns that show it.
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::attachment::{COUNT_MAX, IMAGES_REMEDY, attached_uploads};
+use anthill_contracts::job::spec::{InputSpec, JobSpec};
+use anthill_contracts::ports::identity::Caller;
+
+use super::ConversationService;
+
+/// Maximum number of files that a turn shows, including those of earlier messages.
+const SHOWN_MAX: usize = 2 * COUNT_MAX;
+
+impl ConversationService {
+    /// Checks that a conversation with this job can show each file that `text` attaches.
+    pub(super) async fn check_attachments(
+        &self,
+        text: &str,
+        job: &JobSpec,
+        caller: &Caller,
+    ) -> Result<(), UserError> {
+        let invalid = |message: String| Err(UserError::new(&codes::REQUEST_INVALID, message));
+        if !job.uses_images() {
+            return invalid(format!(
+                "this conversation takes no attachments: start one and {IMAGES_REMEDY}"
+            ));
+        }
+        if attached_uploads(text).count() > COUNT_MAX {
+            return invalid(format!("a message can have at most {COUNT_MAX} attachments"));
+        }
+        for path in attached_uploads(text) {
+            if path.split('/').count() < 3 {
+                return invalid("invalid attachment: expected `upload/DIGEST/NAME`".to_owned());
+            }
+            let trial = JobSpec {
+                goal: "Hello".to_owned(),
+                inputs: vec![InputSpec::whole(path.into())],
+                ..job.clone()
+            };
+            self.jobs.control(caller).forecast(trial).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns a turn's spec with the files of its message, and of as many of the latest earlier ones as `turns_max` and the
+/// limit allow.
+pub(super) fn with_attachments(turn: &JobSpec, turns_max: usize) -> JobSpec {
+    let mut spec = turn.clone();
+    let earlier = turn
+        .conversation
+        .iter()
+        .flat_map(|context| context.history.iter().rev())
+        .take(turns_max);
+    let messages = std::iter::once(&turn.goal).chain(earlier.map(|past| &past.message));
+    for path in messages
+        .flat_map(|message| attached_uploads(message))
+        .filter(|_| turn.uses_images())
+        .take(SHOWN_MAX)
+    {
+        let input = InputSpec::whole(path.into());
+        if !spec.inputs.contains(&input) {
+            spec.inputs.push(input);
+        }
+    }
+    spec
+}
