@@ -7,6 +7,7 @@ use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::ModelName;
+use anthill_contracts::job::attachment::is_attachment_path;
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::spec::{JobSpec, Shape};
@@ -18,6 +19,19 @@ use crate::lead::machine::InputListing;
 /// Returns the items of a listing. Fails if there are too many.
 pub fn input_listing(listing: &DocumentListing) -> Result<InputListing, UserError> {
     InputListing::from_listing(listing).map_err(|failure| UserError::new(&codes::SPEC_VALUE, failure.detail))
+}
+
+/// Estimates the tokens of a job's images, assuming that each is shown once, or that each row has one.
+fn image_tokens(spec: &JobSpec, listing: &DocumentListing) -> u64 {
+    const TOKENS_PER_IMAGE: u64 = 2400;
+    let files = listing
+        .documents
+        .iter()
+        .filter(|document| is_attachment_path(&document.path));
+    TOKENS_PER_IMAGE
+        * spec
+            .table()
+            .map_or_else(|| files.count() as u64, |table| table.rows())
 }
 
 /// Forecasts a job whose inputs are `listing`. Fails for an unknown model, or a plan that the lead would reject.
@@ -76,6 +90,18 @@ pub fn forecast_job(
     forecast.most = nodes
         .iter()
         .try_fold(Amount::ZERO, |sum, node| Some(sum.plus(node.most?)));
+    if spec.uses_images() {
+        let model = spec.default_model(asking.first().map(|role| &*role.spec));
+        let tokens_in = image_tokens(spec, listing);
+        let usd_micro = price(model).map_or(0, |price| price.rates.cost(tokens_in, 0));
+        forecast.usual = forecast.usual.plus(Amount {
+            tokens_in,
+            usd_micro,
+            ..Amount::ZERO
+        });
+        // The files' sizes and pages are not known yet.
+        forecast.most = None;
+    }
     if spec.shape == Shape::Auto && spec.knowledge.used {
         let others = roles
             .bundle()

@@ -191,8 +191,8 @@ fn similarities(cards: &[RoleCard], about: &str) -> Vec<f64> {
             1.0
         } else {
             // One shared word of many is often chance.
-            let factor = if mask.is_power_of_two() && wanted.len() > 3 {
-                0.5
+            let factor = if mask.is_power_of_two() && wanted.len() > 2 {
+                0.4
             } else {
                 1.0
             };

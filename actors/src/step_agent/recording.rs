@@ -80,14 +80,14 @@ impl Recording {
     }
 
     /// Returns the recorded outcome of a read. Built-in and changed tools run again, because they read the fork's own
-    /// state.
+    /// state. `is_external` is set for a program's own step and for a web tool, which do not.
     pub(super) async fn take_output(
         &self,
         task_id: TaskId,
         call: &ToolCall,
-        is_own_step: bool,
+        is_external: bool,
     ) -> Option<ToolOutput> {
-        if !is_own_step && !self.unchanged_tools.contains(&call.tool) {
+        if !is_external && !self.unchanged_tools.contains(&call.tool) {
             return None;
         }
         self.take_matching(task_id, Digest::of(&serde_json::to_vec(call).ok()?))

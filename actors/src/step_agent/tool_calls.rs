@@ -16,6 +16,7 @@ use anthill_contracts::job::bundle::CLAIM_TOOL;
 use anthill_contracts::job::protocol::StepEffect;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::wait::{DELEGATE, is_lead_tool};
+use anthill_contracts::job::web::WEB_TOOLS;
 use anthill_contracts::ports::mcp::{ANSWER_PREFIX, has_answers};
 use anthill_contracts::ports::tool::{ToolCall, ToolContext, ToolOutput, ToolRun, WriteOutcome};
 use anthill_otp::mailbox::Envelope;
@@ -419,9 +420,11 @@ impl ToolCallRunner {
     }
 
     async fn run_read(&self, call: &ToolCall, edit: Option<Arc<Value>>) -> Result<ToolOutput, Box<Blocker>> {
+        let is_web = WEB_TOOLS.contains(&&*call.tool) && !self.context.own.tools.contains_key(&call.tool);
         if let Some(recording) = &self.ports.recording
             && let Some(output) =
-                Box::pin(recording.take_output(self.context.task_id, call, self.program.is_some())).await
+                Box::pin(recording.take_output(self.context.task_id, call, is_web || self.program.is_some()))
+                    .await
         {
             return Ok(output);
         }

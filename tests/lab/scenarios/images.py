@@ -157,7 +157,7 @@ def read_file(world: World) -> None:
     world.shell("anthill job resume job_", None)
     assert widths(world.provider.requests[-1]) == [5, 6]
     assert "seen" in world.provider.requests[-1]
-    assert "iVBOR" not in world.shell("anthill job transcript job_ task_ --json")
+    assert "iVBOR" not in world.shell("anthill job transcript team task_ --json")
 
 
 def tool_images(world: World) -> None:
@@ -169,7 +169,7 @@ def tool_images(world: World) -> None:
     url = "data:image/png;base64," + base64.b64encode(png(9)).decode()
     world.write(
         "team/tools/plot.py",
-        f'def plot() -> str:\n    """Plots."""\n    return "{url}"',
+        f'# anthill: effect = "read"\ndef plot() -> str:\n    """Plots."""\n    return "{url}"',
     )
     world.shell("anthill bundle lock team")
     world.write(

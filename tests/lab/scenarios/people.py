@@ -65,7 +65,7 @@ def unanswered(world: World) -> None:
     world.run("--draft")
     assert "asks nobody" in world.provider.requests[-1]
     world.run("", None)
-    world.shell("anthill job cancel job_")
+    world.shell("anthill job cancel team")
     assert world.status() == "cancelled"
 
 

@@ -15,7 +15,7 @@ use super::approval::bulk::BulkCommand;
 use super::demo::DemoArguments;
 use super::switches::JobSwitches;
 use super::tree::TreeArguments;
-use super::{CliArguments, CliCommand, GlobalOptions, RunArguments, groups};
+use super::{CliArguments, CliCommand, GlobalOptions, PlanArguments, RunArguments, groups};
 use crate::console::{CommandFailure, Console};
 use crate::{config, invocation};
 
@@ -35,6 +35,7 @@ enum CommandAction {
     BulkApproval(BulkCommand),
     /// `run`, and whether it has `--teach`.
     Run(Box<RunArguments>, bool),
+    Plan(Box<PlanArguments>, JobSwitches),
     Demo(DemoArguments),
     Tree(TreeArguments),
 }
@@ -55,6 +56,7 @@ impl CommandLine {
                     .help_heading("Rows")
                     .help("After the run, rate each row by `--expected`, and teach the wrong ones their answers"),
             ),
+            "plan" => JobSwitches::augment_args(command),
             _ => command,
         })
     }
@@ -73,6 +75,10 @@ impl CommandLine {
                     .extend(JobSwitches::from_arg_matches(below)?.labels());
                 CommandAction::Run(arguments, below.get_flag(TEACH))
             }
+            Some(("plan", below)) => CommandAction::Plan(
+                Box::new(PlanArguments::from_arg_matches(below)?),
+                JobSwitches::from_arg_matches(below)?,
+            ),
             Some(("demo", below)) => CommandAction::Demo(DemoArguments::from_arg_matches(below)?),
             Some(("tree", below)) => CommandAction::Tree(TreeArguments::from_arg_matches(below)?),
             _ => CommandAction::Public(Box::new(CliCommand::from_arg_matches(&matches)?)),
@@ -92,6 +98,9 @@ impl CommandLine {
                 console,
             ),
             CommandAction::Run(arguments, teaches) => super::run::run(&common, *arguments, teaches, console),
+            CommandAction::Plan(arguments, switches) => {
+                super::plan::plan(&common, *arguments, switches, console)
+            }
             CommandAction::Demo(arguments) => super::demo::demo(&common, &arguments, console),
             CommandAction::Tree(arguments) => super::tree::tree(&common, arguments, console),
             CommandAction::BulkApproval(command) => command.perform(&common, console),

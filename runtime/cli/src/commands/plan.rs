@@ -18,6 +18,7 @@ use anthill_supervisors::forecast;
 use anthill_supervisors::submission_choices::{Chooser, has_choices, has_needs};
 use anthill_supervisors::table::TableLoader;
 
+use crate::commands::switches::{JobSwitches, add_table_images};
 use crate::commands::{GlobalOptions, PlanArguments};
 use crate::connect::{self, JobBackend};
 use crate::console::{CommandFailure, Console};
@@ -30,6 +31,7 @@ use crate::{blocking, boot, bundles, display, tables};
 pub(super) fn plan(
     common: &GlobalOptions,
     arguments: PlanArguments,
+    switches: JobSwitches,
     console: &mut Console,
 ) -> Result<u8, CommandFailure> {
     let setting = common.load_settings(None)?;
@@ -42,7 +44,9 @@ pub(super) fn plan(
         rows: arguments.job.rows,
     };
     connect::fetch_missing_bundle(&setting, arguments.job.job.as_deref())?;
-    let spec = job_file::load_or_build(arguments.job.job.as_deref(), flags)?;
+    let mut spec = job_file::load_or_build(arguments.job.job.as_deref(), flags)?;
+    spec.labels.extend(switches.labels());
+    add_table_images(&mut spec);
     let has_rows = spec.rows.is_some();
     let tables = spec.inputs.iter().filter(|_| !has_rows && spec.bundle.is_some());
     for warning in tables.filter_map(|input| chunk_warning(input.path.file_name()?.to_str()?)) {

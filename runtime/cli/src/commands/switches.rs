@@ -10,7 +10,7 @@ use clap::Args;
 use crate::{config, display, notices};
 
 // A doc comment here would replace the description of each command that has these flags.
-#[derive(Debug, Clone, Copy, Args)]
+#[derive(Debug, Clone, Copy, Default, Args)]
 pub(super) struct JobSwitches {
     /// Show the model images and scanned PDFs
     #[arg(long)]

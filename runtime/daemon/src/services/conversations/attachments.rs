@@ -37,7 +37,11 @@ impl ConversationService {
                 inputs: vec![InputSpec::whole(path.into())],
                 ..job.clone()
             };
-            self.jobs.control(caller).forecast(trial).await?;
+            if self.jobs.control(caller).forecast(trial).await?.documents == 0 {
+                return invalid(format!(
+                    "`{path}` cannot be read: attach a PNG, JPEG, WebP, GIF, BMP or PDF file"
+                ));
+            }
         }
         Ok(())
     }
