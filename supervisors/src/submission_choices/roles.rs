@@ -205,7 +205,8 @@ impl Chooser<'_> {
             rejected: Some(reason),
             ..WeighedOption::default()
         });
-        choice.options.extend(rejected);
+        // A delegation may fall back to any listed option.
+        choice.options.extend(rejected.filter(|_| input.is_some()));
         Ok((list.admitted[taken], choice))
     }
 

@@ -60,8 +60,7 @@ impl<B: MutantConfig> Lead<B> {
             .decision
                 != PolicyDecision::Deny
         };
-        let fitting = choice.options.iter().filter(|option| option.rejected.is_none());
-        let allowed = fitting
+        let allowed = choice.options.iter()
             .map(|option| with_role(role_name(&option.name)))
             .find(is_allowed);
         allowed.or_else(|| Some(with_role(role_name(&choice.taken))))
