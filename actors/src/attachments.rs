@@ -23,6 +23,9 @@ static CONVERSIONS: Semaphore = Semaphore::const_new(2);
 /// Starts the line that replaces an attachment of a tool's result that could not be prepared.
 pub(crate) const NOT_SHOWN_PREFIX: &str = "[The file cannot be shown: ";
 
+/// Ends the line that replaces an attachment of a tool's result.
+pub(crate) const ATTACHED_SUFFIX: &str = " is attached below.]";
+
 /// Returns the error for a model that is not known to read images.
 pub fn no_vision_message(model: &ModelName) -> String {
     format!(
@@ -85,7 +88,9 @@ impl AgentAttachments {
                     SkipReason::Binary => {
                         "not a supported format; save it as PNG, JPEG, WebP, GIF, BMP or PDF"
                     }
-                    SkipReason::UnpacksTooLarge => "too large to decode; scale it down",
+                    SkipReason::UnpacksTooLarge => {
+                        "too large or too long; scale it down, or cut it into parts"
+                    }
                     reason => reason.description(),
                 })?;
         if matches!(prepared.size, AttachmentSize::Pages(pages) if pages > PAGES_MAX) {
@@ -98,18 +103,22 @@ impl AgentAttachments {
         Ok(attachment)
     }
 
-    /// Whether a tool's output has a file that must be prepared before the output is recorded.
-    pub(crate) fn has_files(output: &ToolOutput) -> bool {
-        output.ok && output.text.lines().any(|line| encoded_file(line).is_some())
+    /// Whether a tool's output has a file that must be prepared before the output is recorded. A file's line starts with `prefix`.
+    pub(crate) fn has_files(output: &ToolOutput, prefix: &str) -> bool {
+        output.ok
+            && output
+                .text
+                .lines()
+                .any(|line| line.starts_with(prefix) && encoded_file(line).is_some())
     }
 
     /// Replaces each line of a tool's output that is a `data:` URL with an attachment.
-    pub(crate) async fn extract_files(&self, mut output: ToolOutput) -> ToolOutput {
+    pub(crate) async fn extract_files(&self, mut output: ToolOutput, prefix: &str) -> ToolOutput {
         let text = std::mem::take(&mut output.text);
         let mut lines = Vec::new();
         let mut count = 0;
-        for line in text.lines() {
-            let Some(data) = encoded_file(line) else {
+        for line in text.split('\n') {
+            let Some(data) = encoded_file(line).filter(|_| line.starts_with(prefix)) else {
                 lines.push(line.to_owned());
                 continue;
             };
@@ -124,10 +133,7 @@ impl AgentAttachments {
                 .extend(added.iter().map(|attachment| attachment.to_passage("")));
             lines.push(match added {
                 // The digest tells results apart that would otherwise have the same text.
-                Ok(attachment) => format!(
-                    "[The file {:.11} is attached below.]",
-                    attachment.digest.to_string()
-                ),
+                Ok(attachment) => format!("[The file {:.11}{ATTACHED_SUFFIX}", attachment.digest.to_string()),
                 Err(reason) => format!("{NOT_SHOWN_PREFIX}{reason}]"),
             });
         }

@@ -22,6 +22,7 @@ pub mod planning;
 pub mod program_loop;
 pub mod prompts;
 pub mod review;
+pub mod row_files;
 pub mod shapes;
 pub mod stall;
 pub mod step_agent;

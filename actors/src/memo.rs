@@ -6,11 +6,12 @@
 
 use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_contracts::digest::Digest;
+use anthill_contracts::job::attachment::is_attachment_path;
 use anthill_contracts::job::bundle::{CLAIM_TOOL, CheckSpec, EVERY_TOOL, RoleInput, RoleRunner, RoleSpec};
 use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::plan::{MapItem, PlanNode};
 use anthill_contracts::job::spec::JobSpec;
-use anthill_contracts::job::wait::{DELEGATE, EXPAND, is_lead_tool};
+use anthill_contracts::job::wait::{ASK_PERSON, DELEGATE, EXPAND, is_lead_tool};
 use anthill_contracts::job::web::WEB_TOOLS;
 use anthill_contracts::ports::native::NativeRegistry;
 use anthill_contracts::ports::sources::DocumentListing;
@@ -124,11 +125,20 @@ pub fn row_context_digest(
     documents: &DocumentListing,
 ) -> Option<Digest> {
     let has_key = spec.rows.as_ref()?.key.is_some();
+    let bundle = roles.bundle();
     let mut members = Vec::new();
+    let mut reads_inputs = false;
     for name in roles.bundle().with_delegates(node.roles()) {
         let role = roles.get(name)?;
-        let coordinates =
-            |tool: &str| tool == CLAIM_TOOL || is_lead_tool(tool) && ![DELEGATE, EXPAND].contains(&tool);
+        let coordinates = |tool: &str| {
+            let is_own_question = tool == ASK_PERSON && bundle.tools.contains_key(tool);
+            tool == CLAIM_TOOL
+                || is_lead_tool(tool) && ![DELEGATE, EXPAND].contains(&tool) && !is_own_question
+        };
+        let may_read = |tool: &String| {
+            !bundle.tools.contains_key(tool) && !is_lead_tool(tool) && !WEB_TOOLS.contains(&&**tool)
+        };
+        reads_inputs |= role.spec.run != RoleRunner::Model || role.spec.tools.iter().any(may_read);
         if role.spec.tools.iter().any(|tool| coordinates(tool))
             || matches!(&role.spec.run, RoleRunner::Worker(worker) if worker.version.is_none() && !has_key)
         {
@@ -136,7 +146,14 @@ pub fn row_context_digest(
         }
         members.push(json!([name, role.digest, reviewer_key(spec, node, roles, role)]));
     }
-    let bundle = roles.bundle();
+    // A row's key covers its own files, so that a new image does not make the other rows run again.
+    let mut documents = documents.clone();
+    if spec.uses_images() && !reads_inputs {
+        documents
+            .documents
+            .retain(|document| !is_attachment_path(&document.path));
+        documents.skipped.clear();
+    }
     let parts = json!([
         members,
         bundle.name,

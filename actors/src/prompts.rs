@@ -178,6 +178,12 @@ impl WorkOrder {
                 .role
                 .tools(tools)
                 .map(|tool| self.offered_spec(tool))
+                .map(|mut tool| {
+                    if spec.uses_images() && tool.name == "read_file" {
+                        tool.description += " It also shows you an image or a scanned PDF.";
+                    }
+                    tool
+                })
                 .collect(),
             accepts_lessons: spec.knowledge.used
                 && may_teach

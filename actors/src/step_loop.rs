@@ -372,6 +372,14 @@ impl<P: RequestBuilder> StepLoop<P> {
             .collect()
     }
 
+    /// Returns the name of the tool that is running.
+    pub fn running_tool(&self) -> Option<&str> {
+        match &self.state {
+            StepLoopState::Executing(_, StepAction::CallTool(call, _)) => Some(&call.tool),
+            _ => None,
+        }
+    }
+
     /// Returns the request builder.
     pub const fn prompts(&self) -> &P {
         &self.conversation.prompts

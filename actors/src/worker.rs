@@ -6,6 +6,7 @@
 //! - Invariants: an answer becomes an artifact only if it satisfies its contract, and posting is idempotent.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use anthill_bundle::join::JOIN;
@@ -14,6 +15,7 @@ use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::id::{ArtifactId, StepId, TaskId, ToolCallId};
 use anthill_contracts::job::artifact::{ArtifactVersion, ContentTrust, ProposedChange, Violation};
+use anthill_contracts::job::attachment::Attachment;
 use anthill_contracts::job::blocker::Blocker;
 use anthill_contracts::job::bundle::{RoleInput, RoleRunner};
 use anthill_contracts::job::coverage::Coverage;
@@ -159,6 +161,8 @@ pub struct WorkerBehavior {
     repairs: Mutex<repairs::ToolRepairs>,
     /// Set during preparation if a model runs the task and the job uses images.
     attachments: OnceLock<Arc<AgentAttachments>>,
+    /// Whether the task was expected to see an image or a scan, but has seen none yet.
+    has_unseen_files: AtomicBool,
     /// Set if the agent is not shown all of its input.
     warning: OnceLock<TaskWarning>,
     /// The SDK worker that has leased the task. Taken during preparation.
@@ -328,7 +332,7 @@ impl Behavior for WorkerBehavior {
                 .await?;
             let order = order
                 .with_earlier_turns(earlier)
-                .with_attachments(Box::pin(self.attach_files(ports)).await?)
+                .with_attachments(Box::pin(self.attach_files(ports, &role)).await?)
                 .with_window_limit(&*ports.models)
                 .with_degradation(self.task.degradation);
             let prompts = order.into_prompts()?;
@@ -413,7 +417,10 @@ impl Behavior for WorkerBehavior {
     }
 
     fn warning(&self) -> Option<TaskWarning> {
-        self.warning.get().cloned()
+        self.warning
+            .get()
+            .cloned()
+            .or_else(|| self.unseen_files_warning())
     }
 
     fn observe(&self, call: &ToolCall, output: &ToolOutput) {
@@ -423,6 +430,9 @@ impl Behavior for WorkerBehavior {
             .observe(call, output);
         if !output.ok {
             return;
+        }
+        if Attachment::in_output(output).next().is_some() {
+            self.has_unseen_files.store(false, Ordering::Relaxed);
         }
         let named = call.args.get("path").and_then(|path| path.as_str());
         let named = named.map(|path| path.trim().trim_start_matches("./").to_owned());
@@ -472,6 +482,7 @@ impl WorkerBehavior {
             opened: Mutex::default(),
             repairs: Mutex::default(),
             attachments: OnceLock::new(),
+            has_unseen_files: AtomicBool::new(false),
             warning: OnceLock::new(),
             listener: Mutex::default(),
             correction: None,

@@ -85,23 +85,24 @@ pub fn forecast_job(
         window: &|model| prompt_tokens_max(models, model, spec.work.answer_tokens_max),
     };
     forecast.nodes = costing.node_costs(&plan);
-    let nodes = &forecast.nodes;
-    forecast.usual = nodes.iter().fold(Amount::ZERO, |sum, node| sum.plus(node.usual));
-    forecast.most = nodes
-        .iter()
-        .try_fold(Amount::ZERO, |sum, node| Some(sum.plus(node.most?)));
-    if spec.uses_images() {
+    let largest = forecast.nodes.iter_mut().max_by_key(|node| node.usual.tokens_in);
+    if let Some(node) = largest.filter(|_| spec.uses_images()) {
         let model = spec.default_model(asking.first().map(|role| &*role.spec));
         let tokens_in = image_tokens(spec, listing);
         let usd_micro = price(model).map_or(0, |price| price.rates.cost(tokens_in, 0));
-        forecast.usual = forecast.usual.plus(Amount {
+        node.usual = node.usual.plus(Amount {
             tokens_in,
             usd_micro,
             ..Amount::ZERO
         });
         // The files' sizes and pages are not known yet.
-        forecast.most = None;
+        node.most = None;
     }
+    let nodes = &forecast.nodes;
+    forecast.usual = nodes.iter().fold(Amount::ZERO, |sum, node| sum.plus(node.usual));
+    forecast.most = nodes
+        .iter()
+        .try_fold(Amount::ZERO, |sum, node| Some(sum.plus(node.most?)));
     if spec.shape == Shape::Auto && spec.knowledge.used {
         let others = roles
             .bundle()

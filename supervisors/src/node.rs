@@ -721,8 +721,13 @@ impl Node {
                 .provider(model)
                 .map_or(true, |provider| provider.has_vision(model))
         };
-        if spec.uses_images() && !workers.iter().any(sees) {
-            let model = spec.default_model(asking.first().map(|role| &*role.spec));
+        // Any model on a list may get a task that has an image.
+        let lists = asking.iter().map(|role| spec.models_of(Some(&role.spec)));
+        let mixed = lists.filter(|list| list.iter().any(|model| sees(&model)));
+        let default = spec.default_model(asking.first().map(|role| &*role.spec));
+        let blind = mixed.flatten().find(|model| !sees(model));
+        let blind = blind.or_else(|| (!workers.iter().any(sees)).then_some(default));
+        if let Some(model) = blind.filter(|_| spec.uses_images()) {
             return Err(UserError::new(&codes::SPEC_VALUE, no_vision_message(model)));
         }
         for model in workers.into_iter().chain(opinion) {

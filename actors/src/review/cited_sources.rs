@@ -13,6 +13,7 @@ use anthill_contracts::ports::tool::ToolOutput;
 use anthill_text::fold::FoldedText;
 use anthill_text::quotation::{Haystack, Quotation};
 
+use crate::attachments::ATTACHED_SUFFIX;
 use crate::step_agent::AgentPorts;
 use crate::worker::load_json;
 
@@ -56,13 +57,23 @@ impl CitedSources<'_> {
         if versions.peek().is_none() {
             return Err(SourceError::Unreadable {
                 path: url.to_owned(),
-                detail: "no agent has fetched it".to_owned(),
+                detail: "it was not fetched for this work: fetch it, or quote another page".to_owned(),
             });
         }
-        let quotation = Quotation::new(quote);
-        Ok(quotation.is_some_and(|quotation| {
-            versions.any(|(_, text)| Haystack::new(&FoldedText::new(text)).find(&quotation).is_some())
-        }))
+        let Some(quotation) = Quotation::new(quote) else {
+            return Ok(false);
+        };
+        let mut is_scan = false;
+        for (_, text) in versions {
+            if Haystack::new(&FoldedText::new(text)).find(&quotation).is_some() {
+                return Ok(true);
+            }
+            is_scan |= self.spec.uses_images() && text.ends_with(ATTACHED_SUFFIX);
+        }
+        if is_scan {
+            self.unverified.get_or_init(|| url.to_owned());
+        }
+        Ok(is_scan)
     }
 
     fn is_image(&self, path: &str) -> bool {
@@ -102,7 +113,11 @@ impl InputSources for CitedSources<'_> {
             return Ok(self.locate_in_pages(path, quote)?.then(accepted));
         }
         let found = self.documents.locate(path, quote);
-        if self.spec.uses_images() && !matches!(found, Ok(Some(_))) && self.is_image(path) {
+        if self.spec.uses_images()
+            && !matches!(found, Ok(Some(_)))
+            && Quotation::new(quote).is_some()
+            && self.is_image(path)
+        {
             self.unverified.get_or_init(|| path.to_owned());
             return Ok(Some(accepted()));
         }

@@ -26,6 +26,9 @@ const SIMILARITY_RATIO_MIN: f64 = 0.8;
 /// The lowest similarity, by words or by meaning, at which a role is considered.
 pub const SIMILARITY_MIN: f64 = 0.15;
 
+/// The most that shared words add to a similarity by meaning.
+const WORDS_WEIGHT: f64 = 0.1;
+
 /// Ranks the roles for a delegation that names its needs.
 pub trait RoleRouter: Send + Sync {
     /// Ranks the delegates of `delegator`. An error is a message for the agent.
@@ -139,7 +142,10 @@ pub fn shortlist<'a>(
     gate: impl Fn(&RoleCard) -> Option<String>,
 ) -> Shortlist<'a> {
     // Non-negative floats have the same order as their bit patterns.
-    let similarities = by_meaning.unwrap_or_else(|| similarities(cards, &needs.about));
+    let similarities = match by_meaning {
+        Some(by_meaning) => with_shared_words(cards, by_meaning, &needs.about),
+        None => similarities(cards.iter(), &needs.about),
+    };
     let bits = similarities
         .into_iter()
         .map(|similarity| if similarity > 0.0 { similarity.to_bits() } else { 0 });
@@ -169,7 +175,20 @@ pub fn shortlist<'a>(
     list
 }
 
-fn similarities(cards: &[RoleCard], about: &str) -> Vec<f64> {
+/// Lets shared words decide between the cards that are closest in meaning.
+fn with_shared_words(cards: &[RoleCard], mut by_meaning: Vec<f64>, about: &str) -> Vec<f64> {
+    let lowest = by_meaning.iter().copied().fold(0.0, f64::max) - WORDS_WEIGHT;
+    let close: Vec<usize> = (0..by_meaning.len())
+        .filter(|index| by_meaning[*index] >= lowest)
+        .collect();
+    let by_words = similarities(close.iter().map(|index| &cards[*index]), about);
+    for (index, similarity) in close.into_iter().zip(by_words) {
+        by_meaning[index] += WORDS_WEIGHT * similarity;
+    }
+    by_meaning
+}
+
+fn similarities<'a>(cards: impl Iterator<Item = &'a RoleCard>, about: &str) -> Vec<f64> {
     let mut wanted = hash_terms(about);
     wanted.truncate(u64::BITS as usize);
     let matches = |card: &RoleCard| {
@@ -178,10 +197,10 @@ fn similarities(cards: &[RoleCard], about: &str) -> Vec<f64> {
             .enumerate()
             .fold(0, |mask, (bit, is_found)| mask | is_found << bit)
     };
-    let masks: Vec<u64> = cards.iter().map(matches).collect();
+    let masks: Vec<u64> = cards.map(matches).collect();
     let weight = |bit: usize| {
         let holders = masks.iter().filter(|mask| *mask >> bit & 1 == 1).count();
-        (1.0 + cards.len() as f64 / holders.max(1) as f64).ln()
+        (1.0 + masks.len() as f64 / holders.max(1) as f64).ln()
     };
     let weights: Vec<f64> = (0..wanted.len()).map(weight).collect();
     let total: f64 = weights.iter().sum();

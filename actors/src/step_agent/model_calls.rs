@@ -339,6 +339,9 @@ pub(super) fn resolve_fallback(
         Ok(provider) if spec.budget.usd.is_some() && provider.price(&fallback).is_none() => {
             "it has no price".to_owned()
         }
+        Ok(provider) if spec.uses_images() && !provider.has_vision(&fallback) => {
+            "it is not known to read images".to_owned()
+        }
         Ok(_) if !gate.allows(&spec.tenant, &fallback) => "the tenant may not use it".to_owned(),
         Ok(_) => return Some(Ok(fallback)),
     };

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anthill_contracts::id::StepId;
-use anthill_contracts::job::attachment::Attachment;
+use anthill_contracts::job::attachment::{Attachment, FILE_PREFIX};
 use anthill_contracts::job::blocker::Blocker;
 use anthill_contracts::job::budget::{Amount, Dimension};
 use anthill_contracts::job::coding_agent::{LOAD_SESSION, SAVE_SESSION};
@@ -16,7 +16,8 @@ use anthill_contracts::job::conversation::CONVERSATION_TOOLS;
 use anthill_contracts::job::failures::FailureSummary;
 use anthill_contracts::job::step::{CallDetails, StepKind, StepPhase, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::job::web::{WEB_SEARCH, WEB_TOOLS};
+use anthill_contracts::job::wait::ASK_PERSON;
+use anthill_contracts::job::web::{WEB_FETCH, WEB_SEARCH, WEB_TOOLS};
 use anthill_contracts::ports::model::ModelReply;
 use anthill_contracts::ports::tool::{EffectClass, ToolOutput};
 use anthill_contracts::trace::JobTrace;
@@ -248,16 +249,20 @@ impl AgentState {
 
     /// Returns a tool's output, unless it has files. Then it arrives again once they have become attachments.
     fn extract_files(&mut self, step_id: StepId, output: Box<ToolOutput>) -> Option<Box<ToolOutput>> {
+        let returns_document = matches!(&self.stage, AgentStage::Model(machine)
+            if matches!(machine.running_tool(), Some(tool @ ("read_file" | WEB_FETCH))
+                if !self.arguments.ports.roles.own_tools().tools.contains_key(tool)));
+        let prefix = if returns_document { FILE_PREFIX } else { "" };
         let Some(attachments) = self
             .arguments
             .behavior
             .attachments()
-            .filter(|_| AgentAttachments::has_files(&output))
+            .filter(|_| AgentAttachments::has_files(&output, prefix))
         else {
             return Some(output);
         };
         self.spawn(self.arguments.span.clone(), async move {
-            let output = Box::new(attachments.extract_files(*output).await);
+            let output = Box::new(attachments.extract_files(*output, prefix).await);
             AgentMessage::ToolEnded { step_id, output }
         });
         None
@@ -538,7 +543,7 @@ impl AgentState {
                     && !is_agents_own
                     && (roles.tool(&call.tool).is_none()
                         || roles.own_tools().tools.contains_key(&call.tool)
-                        || call.tool == WEB_SEARCH
+                        || [WEB_SEARCH, ASK_PERSON].contains(&&*call.tool)
                         || CONVERSATION_TOOLS.contains(&&*call.tool));
                 let details = has_failed.then(|| CallDetails {
                     failure: Some(FailureSummary::message(&output.text)),

@@ -171,6 +171,7 @@ impl EndUser {
             )));
         }
         let mut lines = Vec::new();
+        let mut files = Vec::new();
         for part in parts {
             if let Some(text) = part["text"].as_str().filter(|_| part["type"] == "text") {
                 lines.push(text.to_owned());
@@ -196,7 +197,10 @@ impl EndUser {
                     "invalid attachment: expected the `data:` URL of a PNG, JPEG, WebP, GIF, BMP or PDF file",
                 )
             })?;
-            let name = part["filename"].as_str().unwrap_or_default();
+            files.push((part["filename"].as_str().unwrap_or_default(), bytes));
+        }
+        // Nothing is stored for a message that has an invalid part.
+        for (name, bytes) in files {
             lines.push(
                 attach_file(&*self.uploads, name, bytes)
                     .await

@@ -21,6 +21,7 @@ pub mod extracted_text;
 pub mod failures;
 pub mod forecast;
 mod format;
+pub(crate) mod image_files;
 pub mod listed_inputs;
 pub mod plan;
 pub mod posted_versions;

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
+use anthill_contracts::job::attachment::PLACEHOLDER;
 use anthill_contracts::job::document::SkipReason;
 use anthill_contracts::ports::extractor::{ExtractedText, Extractor};
-
-pub(super) const PLACEHOLDER: &str = "This file is an image or a scan, so it has no text to search.\n";
 
 /// Adds images and scans to the files that another extractor reads.
 pub(super) struct ImageExtractor(pub(super) Arc<dyn Extractor>);

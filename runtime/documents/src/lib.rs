@@ -142,6 +142,13 @@ impl FolderSources {
         self
     }
 
+    /// Gives the first input's documents the paths that they would have if it were the only input.
+    #[must_use]
+    pub fn without_first_label(mut self) -> Self {
+        self.roots.remove_first_label();
+        self
+    }
+
     /// Excludes the files that anthill itself generated.
     #[must_use]
     pub fn without_generated(mut self, own: GeneratedPaths) -> Self {

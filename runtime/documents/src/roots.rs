@@ -92,6 +92,20 @@ impl InputRoots {
         }
     }
 
+    /// Removes the first input's label, and changes the labels that would then hide one of its files.
+    pub(super) fn remove_first_label(&mut self) {
+        for index in 1..self.all.len() {
+            let mut label = self.all[index].label.take().unwrap_or_default();
+            while self.all[0].base.join(&label).exists() {
+                label.insert(0, '_');
+            }
+            self.all[index].label = Some(unique_label(&self.all, &label));
+        }
+        if let Some(first) = self.all.first_mut() {
+            first.label = None;
+        }
+    }
+
     pub(super) fn exclude_generated(&mut self, own: GeneratedPaths) {
         self.generated = Arc::new(own);
     }
@@ -212,8 +226,10 @@ impl InputRoots {
         if path.is_empty() || path.len() > PATH_BYTES_MAX || path.contains('\0') {
             return Err(outside_error(path));
         }
-        self.all
-            .iter()
+        // An input without a label matches every path.
+        let labelled = self.all.iter().filter(|root| root.label.is_some());
+        labelled
+            .chain(self.all.first())
             .find_map(|root| root.relative_path(path).map(|below| (root, below)))
             .filter(|(root, below)| {
                 root.file.is_some() || (is_visible_relative(below) && root.filter.selects_file(below))

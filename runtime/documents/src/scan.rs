@@ -9,6 +9,7 @@ use std::io;
 use std::sync::Arc;
 
 use anthill_contracts::digest::Digest;
+use anthill_contracts::job::attachment::PLACEHOLDER;
 use anthill_contracts::job::document::{Encoding, SkipReason};
 use anthill_contracts::ports::sources::Document;
 
@@ -134,7 +135,7 @@ pub(super) fn scan_extracted(
     };
     scan.unread_parts = UnreadParts::from_text(&extracted.text);
     scan.is_visual =
-        reads_images && (extracted.text == images::PLACEHOLDER || is_pdf && scan.unread_parts.take_scanned());
+        reads_images && (extracted.text == PLACEHOLDER || is_pdf && scan.unread_parts.take_scanned());
     let spooled = extraction.store(&extracted)?;
     scan.digest = spooled.document_digest(original);
     scan.spooled = Some(spooled);

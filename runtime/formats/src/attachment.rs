@@ -39,7 +39,10 @@ fn prepare_image(bytes: &[u8]) -> Result<PreparedAttachment> {
         .map_err(damaged)?;
     let is_photo = reader.format() == Some(ImageFormat::Jpeg);
     let mut decoder = reader.into_decoder().map_err(|error| skip_reason(&error))?;
-    if decoder.total_bytes() > UNPACKED_BYTES_MAX as u64 {
+    let (width, height) = decoder.dimensions();
+    // The text of a long screenshot would be illegible after scaling.
+    let is_too_long = width.max(height) > (2 * SIDE_PIXELS_MAX).max(width.min(height).saturating_mul(4));
+    if is_too_long || decoder.total_bytes() > UNPACKED_BYTES_MAX as u64 {
         return Err(SkipReason::UnpacksTooLarge);
     }
     // The decoder fills the rest of a truncated JPEG with grey.

@@ -106,7 +106,7 @@ fn scheme_and_authority(template: &str) -> &str {
 
 /// Whether a server could read any segment of `path` as `.` or `..`. A server may decode repeatedly, treat `\` as `/`,
 /// and ignore everything after a `;`.
-fn has_dot_segment(path: &str) -> bool {
+pub fn has_dot_segment(path: &str) -> bool {
     let plain = percent_decode_fully(path);
     let mut parts = plain.split(|byte| matches!(byte, b'/' | b'\\'));
     parts.any(|part| {

@@ -231,12 +231,11 @@ impl Toolbox for StandardToolbox {
                 // `search` needs parsed documents, so it always uses the job's inputs instead of the workspace.
                 let copy = context.workspace.filter(|_| call.tool != SearchPassages::NAME);
                 let view = views.view_for(&copy.map_or(context.sources, |copy| copy.sources()));
-                let image = reads_image
-                    .then(|| files::read_image(&view, &call.args))
-                    .flatten();
-                image
-                    .unwrap_or_else(|| (work.handler)(&view, &work.arguments, &call.args))
-                    .unwrap_or_else(ToolOutput::failure)
+                let mut result = (work.handler)(&view, &work.arguments, &call.args);
+                if reads_image {
+                    result = files::with_image(&view, &call.args, result);
+                }
+                result.unwrap_or_else(ToolOutput::failure)
             });
             let output = ran.await.unwrap_or_else(|error| {
                 tracing::error!(tool = %tool.spec.name, %error, "a tool panicked");

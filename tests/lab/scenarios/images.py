@@ -103,10 +103,13 @@ def refused_files(world: World) -> None:
         "scans/phone.heic": b"\0\0\0\x18ftypheic",
         "scans/book.pdf": scan(101),
         "scans/huge.png": png(5) + bytes(21 << 20),
+        "scans/long.png": png(100, 4000),
         "secret.png": png(6),
     }
     prepare(world, files, "anthill: {fields: {total: number}}")
-    names = "good.png cut.png phone.heic book.pdf huge.png gone.png ../secret.png"
+    names = (
+        "good.png cut.png phone.heic book.pdf huge.png gone.png ../secret.png long.png"
+    )
     world.write("scans/rows.csv", "\n".join(["file", *names.split()]))
     world.provider.answer = lambda _: '{"total": 9}'
     command = "anthill run team/roles/viewer.md --rows scans/rows.csv --header 1 --images --model "
@@ -119,11 +122,56 @@ def refused_files(world: World) -> None:
         "supported format",
         "100 pages",
         "20 MiB",
-        "--input",
-        "--input",
+        "no such file",
+        "no such file",
+        "into parts",
     ]
     for row, cause in zip(rows, causes, strict=True):
         assert cause in row, row
+
+
+def cells(world: World) -> None:
+    files = {"r/a.png": png(5), "r/b.png": png(6)}
+    prepare(world, files, "anthill: {fields: {total: number}}")
+    world.provider.answer = lambda _: '{"total": 9}'
+
+    def run(*values: object) -> tuple[str, list[list[int]]]:
+        world.provider.requests.clear()
+        world.write(
+            "r/rows.jsonl", "\n".join(json.dumps({"file": value}) for value in values)
+        )
+        shown = world.shell(
+            "anthill run team/roles/viewer.md --rows r/rows.jsonl --images --model mock/m"
+        )
+        return shown, sorted(map(widths, world.provider.requests))
+
+    values = [["a.png", "b.png"], "b.png; a.png", str(world.folder / "r/a.png")]
+    assert run(*values)[1] == [[5], [5, 6], [6, 5]]
+    (world.folder / "r/c.png").write_bytes(png(7))
+    assert run(*values, "c.png")[1] == [[7]]
+    (world.folder / "r/b.png").write_bytes(png(8))
+    assert run(*values, "c.png")[1] == [[5, 8], [8, 5]]
+    for value in ["IMG_1", "Please see invoice.pdf"]:
+        shown, sent = run(value)
+        assert "did not see an image" in shown and sent == [[]]
+
+
+def inputs(world: World) -> None:
+    line = "data:image/png;base64," + base64.b64encode(png(9)).decode()
+    files = {"in/a.png": png(5), "in/icon.txt": f"The icon:\n{line}\n".encode()}
+    prepare(world, files, "tools: Read")
+    world.run("--input in/a.png --images")
+    assert widths(world.provider.requests[-1]) == [5]
+    world.provider.scripts = {"GOAL": [Round([("read_file", {"path": "icon.txt"})])]}
+    assert "opened none" in world.run("--input in --images")
+    assert line in json.loads(world.provider.requests[-1])["messages"][-1]["content"]
+    world.write(
+        "job.toml",
+        'name = "j"\ngoal = "x"\nbundle = "team"\nmodel = "mock/m"\ninputs = [{path = "in"}]',
+    )
+    world.shell("printf '/attach in/a.png\\nGOAL\\n' | anthill chat job.toml --images")
+    assert "The icon:" in world.provider.requests[-1]
+    assert 5 in widths(world.provider.requests[-1])
 
 
 def documents(world: World) -> None:
@@ -246,6 +294,8 @@ def browser_chat(world: World) -> None:
 SCENARIOS: list[Scenario] = [
     receipts,
     refused_files,
+    cells,
+    inputs,
     documents,
     read_file,
     tool_images,

@@ -58,7 +58,7 @@ def unanswered(world: World) -> None:
         for number in range(21)
     ]
     world.provider.scripts = {"MEMBER": brief}
-    world.run("")
+    assert "with failures" in world.run("")
     assert world.provider.requests[-1].count("nobody answered in time") == 20
     assert "maximum of 20 questions" in world.provider.requests[-1]
     world.provider.scripts = {"MEMBER": [Round([ASK])]}
@@ -67,6 +67,16 @@ def unanswered(world: World) -> None:
     world.run("", None)
     world.shell("anthill job cancel team")
     assert world.status() == "cancelled"
+
+
+def corrected_answer(world: World) -> None:
+    write_role(world, "member", "tools: [ask_person]")
+    world.provider.scripts = {"MEMBER": [Round([ASK])]}
+    world.run("", None)
+    world.shell("anthill job answer job_ member-question1 city")
+    world.shell("anthill job invalidate job_ member --because wrong", None)
+    world.shell("anthill job answer job_ member-question2 state")
+    assert QUESTION in world.shell("anthill job fork job_", None)
 
 
 def question_guide(world: World) -> None:
@@ -113,6 +123,7 @@ SCENARIOS: list[Scenario] = [
     team_question,
     child_job_question,
     unanswered,
+    corrected_answer,
     question_guide,
     needs,
 ]

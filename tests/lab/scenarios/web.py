@@ -9,7 +9,10 @@ from world import Scenario, World, guide_scripts
 
 PAGE = """<html><head><script>var hidden = 1</script></head><body><nav><a href="/menu">Menu</a></nav>
 <h1>Ants</h1><p>The queen of this colony lived for <b>28</b> years in Zürich.</p>
-<p>See <a href="/more?a=1&amp;b=2">the sequel</a>.</p></body></html>"""
+<p>See <a href="/more?a=1&amp;b=2">the sequel</a>.</p>
+<h2>Kit</h2><p>Price: <del>$20</del> $15 <img src="stars.png" alt="4 stars"></p>
+<pre><code>if a &lt; b:
+    <b>dig</b>()</code></pre></body></html>"""
 QUOTE = "lived for 28 years in Zürich"
 
 
@@ -55,6 +58,8 @@ def research(world: World) -> None:
     assert paths == ["/search?format=json&q=ant%20%26%20queen", "/ants"], paths
     page = next(request for request in world.provider.requests if "Source: " in request)
     assert f"the sequel: {site}/more?a=1&b=2" in page
+    for part in ["## Kit", "~~$20~~ $15 [image: 4 stars]", "if a < b:\\n    dig()"]:
+        assert part in page, page
     assert "var hidden" not in page and "/menu" not in page
     world.shell("anthill job fork job_")
     assert len(world.provider.fetches) == 2
@@ -81,17 +86,22 @@ def redirects(world: World) -> None:
     site = open_site(world)
     prepare(world, {}, "tools: WebFetch")
     other = site.replace("127.0.0.1", "localhost")
+    world.provider.pages["/ants/"] = (301, {"location": "/ants"}, b"")
     world.provider.pages["/old"] = (301, {"location": "/ants"}, b"")
     world.provider.pages["/away"] = (302, {"location": f"{other}/ants"}, b"")
-    world.provider.scripts = {
-        "GOAL": [Round([fetch(f"{site}/old"), fetch(f"{site}/away")])]
-    }
+    paths = ["/ants/", "/old", "/away", "/public/../ants"]
+    world.provider.scripts = {"GOAL": [Round([fetch(site + path) for path in paths])]}
     world.run("--web")
-    assert [path for path, _ in world.provider.fetches] == ["/old", "/ants", "/away"]
-    assert "moved to another host" in world.provider.requests[-1]
+    assert [path for path, _ in world.provider.fetches] == [
+        "/ants/",
+        "/ants",
+        "/old",
+        "/away",
+    ]
+    assert world.provider.requests[-1].count("the page has moved") == 2
     world.shell("sed -i /network.private/d anthill.toml")
     world.run("--web")
-    assert len(world.provider.fetches) == 3
+    assert len(world.provider.fetches) == 4
     assert "not a public address" in world.provider.requests[-1]
 
 

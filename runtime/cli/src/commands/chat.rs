@@ -9,7 +9,7 @@ use std::time::Duration;
 use anthill_api::ConversationClient;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::{ApprovalId, JobId, ModelName, TenantId};
+use anthill_contracts::id::{ApprovalId, JobId, ModelName, TaskId, TenantId};
 use anthill_contracts::job::attachment::FILE_BYTES_MAX;
 use anthill_contracts::job::call::{ApprovalVerdict, CallState};
 use anthill_contracts::job::spec::JobSpec;
@@ -70,12 +70,18 @@ pub struct ChatArguments {
     switches: super::switches::JobSwitches,
 }
 
+#[derive(Clone, Copy)]
+enum Prompted {
+    Approval(ApprovalId),
+    Answer(TaskId),
+}
+
 struct ChatSession<'a> {
     client: ConversationClient,
     backend: JobBackend,
     uploads: Arc<dyn Uploads>,
-    /// The lines that attach files to the next message.
-    attached: Vec<String>,
+    /// The names and contents of the next message's files.
+    attached: Vec<(String, Vec<u8>)>,
     console: &'a mut Console,
     screen: ChatScreen,
     /// The sequence number of the last entry handled.
@@ -86,8 +92,8 @@ struct ChatSession<'a> {
     paused: Option<(JobId, String)>,
     /// Whether the stream is about to resend the paused job's reply text, as it does after each pause.
     expects_text: bool,
-    /// The approval request that the user is being prompted for.
-    prompted_approval: Option<(JobId, ApprovalId)>,
+    /// The decision that the user is being prompted for.
+    prompted: Option<(JobId, Prompted)>,
     has_failed: bool,
     /// The sequence number of the last message that this command sent.
     last_sent: Option<u64>,
@@ -189,7 +195,7 @@ pub(super) fn chat(
                 pending: BTreeSet::new(),
                 paused: None,
                 expects_text: false,
-                prompted_approval: None,
+                prompted: None,
                 has_failed: false,
                 last_sent: None,
             };
@@ -261,6 +267,32 @@ async fn append_pasted_lines(mut text: String, lines: &mut Receiver<String>) -> 
     text
 }
 
+/// Returns the name and content of the file that `/attach` names.
+fn read_attachment(typed: &str) -> Result<(String, Vec<u8>), UserError> {
+    // A terminal quotes or escapes the path of a file that is dropped on it.
+    let path = PathBuf::from(typed.trim().trim_matches(['\'', '"']).replace('\\', ""));
+    let invalid = |reason: &str| {
+        UserError::new(
+            &codes::INPUT_UNREADABLE,
+            format!("cannot attach `{}`: {reason}", path.display()),
+        )
+    };
+    let mut bytes = Vec::new();
+    let read = std::fs::File::open(&path)
+        .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
+    read.map_err(|error| invalid(&error.to_string()))?;
+    if !anthill_documents::is_image(&bytes) && !anthill_documents::is_pdf(&bytes) {
+        return Err(invalid("expected a PNG, JPEG, WebP, GIF, BMP or PDF file"));
+    }
+    Ok((
+        path.file_name()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .into_owned(),
+        bytes,
+    ))
+}
+
 impl ChatSession<'_> {
     /// Reads the conversation's earlier entries, and shows them if the session is interactive.
     async fn catch_up(&mut self) -> Result<(), CommandFailure> {
@@ -323,7 +355,7 @@ impl ChatSession<'_> {
             if !self.expects_text {
                 self.explain_pause(&mut lines).await?;
             }
-            let is_ready = self.pending.is_empty() || self.prompted_approval.is_some();
+            let is_ready = self.pending.is_empty() || self.prompted.is_some();
             if is_ready && is_interactive() && !self.console.is_json() && lines.is_empty() {
                 self.screen.prompt()?;
             }
@@ -354,7 +386,7 @@ impl ChatSession<'_> {
                         return Ok(130);
                     }
                     stopped = current;
-                    self.prompted_approval = None;
+                    self.prompted = None;
                     self.client.stop().await?;
                     if !is_interactive() {
                         return Ok(130);
@@ -377,7 +409,13 @@ impl ChatSession<'_> {
         text: String,
         settings: &mut Option<ConversationSettings>,
     ) -> Result<(), CommandFailure> {
-        if let Some((job_id, approval)) = self.prompted_approval {
+        if let Some((job_id, Prompted::Answer(task_id))) = self.prompted {
+            if let Err(problem) = self.backend.control.answer(job_id, task_id, text).await {
+                notices::warning(&problem.message);
+            }
+            self.prompted = None;
+            self.paused = Some((job_id, "the turn is still paused".to_owned()));
+        } else if let Some((job_id, Prompted::Approval(approval))) = self.prompted {
             let Some(verdict) = parse_verdict(&text) else {
                 return self.screen.print_notice(&format!(
                     "not sent: the call above needs an answer first; {APPROVAL_HINT}"
@@ -386,61 +424,57 @@ impl ChatSession<'_> {
             if let Err(problem) = self.backend.control.approve(approval, verdict).await {
                 notices::warning(&problem.message);
             }
-            self.prompted_approval = None;
+            self.prompted = None;
             self.paused = Some((job_id, "the turn is still paused".to_owned()));
         } else if let Some(path) = text.strip_prefix("/attach ") {
-            self.attach(path).await?;
+            return match read_attachment(path) {
+                Ok(file) => {
+                    self.attached.push(file);
+                    self.screen.print_notice("[attached to your next message]")
+                }
+                Err(problem) => self.report_unsent(problem),
+            };
         } else if let Some(objection) = rejection_reason(&text).filter(|_| is_interactive()) {
             self.screen.print_notice(&format!("not sent: {objection}"))?;
         } else if !text.trim().is_empty() {
-            let message = NewMessage {
-                text: std::iter::once(text)
-                    .chain(self.attached.drain(..))
-                    .collect::<Vec<_>>()
-                    .join("\n"),
-                settings: settings.take(),
-                ..NewMessage::default()
-            };
-            self.last_sent = Some(self.client.send(&message).await?.seq);
-            self.pending.extend(self.last_sent);
+            let has_files = !self.attached.is_empty();
+            match self.send(text, settings.clone()).await {
+                Ok(()) => *settings = None,
+                Err(problem) if has_files => self.report_unsent(problem)?,
+                Err(problem) => return Err(problem.into()),
+            }
         }
         Ok(())
     }
 
-    /// Uploads a file for the next message. In a script, a failure ends the chat, because that message would lack its file.
-    async fn attach(&mut self, typed: &str) -> Result<(), CommandFailure> {
-        // A terminal quotes or escapes the path of a file that is dropped on it.
-        let path = PathBuf::from(typed.trim().trim_matches(['\'', '"']).replace("\\ ", " "));
-        let uploading = async {
-            let invalid = |reason: String| {
-                UserError::new(
-                    &codes::INPUT_UNREADABLE,
-                    format!("cannot attach `{}`: {reason}", path.display()),
-                )
-            };
-            let mut bytes = Vec::new();
-            let read = std::fs::File::open(&path)
-                .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
-            read.map_err(|error| invalid(error.to_string()))?;
-            if !anthill_documents::is_image(&bytes) && !anthill_documents::is_pdf(&bytes) {
-                return Err(invalid(
-                    "expected a PNG, JPEG, WebP, GIF, BMP or PDF file".to_owned(),
-                ));
-            }
-            anthill_api::attach_file(
-                &*self.uploads,
-                &path.file_name().unwrap_or_default().to_string_lossy(),
-                bytes,
-            )
-            .await
+    async fn send(
+        &mut self,
+        mut text: String,
+        settings: Option<ConversationSettings>,
+    ) -> Result<(), UserError> {
+        for (name, bytes) in std::mem::take(&mut self.attached) {
+            text.extend([
+                "\n",
+                &anthill_api::attach_file(&*self.uploads, &name, bytes).await?,
+            ]);
+        }
+        let message = NewMessage {
+            text,
+            settings,
+            ..NewMessage::default()
         };
-        match uploading.await {
-            Ok(line) => {
-                self.attached.push(line);
-                self.screen.print_notice("[attached to your next message]")
-            }
-            Err(problem) if is_interactive() => self.screen.print_notice(&problem.message),
-            Err(problem) => Err(problem.into()),
+        self.last_sent = Some(self.client.send(&message).await?.seq);
+        self.pending.extend(self.last_sent);
+        Ok(())
+    }
+
+    /// Reports a problem with an attachment. It ends a script's chat, whose later messages would lack the file.
+    fn report_unsent(&mut self, problem: UserError) -> Result<(), CommandFailure> {
+        if is_interactive() {
+            self.screen
+                .print_notice(&format!("not sent: {}", problem.message))
+        } else {
+            Err(problem.into())
         }
     }
 
@@ -487,12 +521,10 @@ impl ChatSession<'_> {
             .as_ref()
             .and_then(|call| Some((call, call.row.approval.as_ref()?)))
         else {
-            return self
-                .screen
-                .print_notice(&format!("{advice}, or stop the turn with Ctrl-C"));
+            return self.prompt_for_answer(job_id, lines, &advice).await;
         };
         self.discard_input(lines).await?;
-        self.prompted_approval = Some((job_id, approval.approval_id));
+        self.prompted = Some((job_id, Prompted::Approval(approval.approval_id)));
         self.screen.print_notice(&display::sanitize_line(&format!(
             "{} {}",
             call.row.tool, call.arguments
@@ -503,6 +535,33 @@ impl ChatSession<'_> {
         }
         self.screen
             .print_notice(&format!("this call needs approval: {APPROVAL_HINT}"))
+    }
+
+    /// Shows a paused turn's open question, or `advice` if it has none.
+    async fn prompt_for_answer(
+        &mut self,
+        job_id: JobId,
+        lines: &mut Receiver<String>,
+        advice: &str,
+    ) -> Result<(), CommandFailure> {
+        let tasks = self.backend.jobs.tasks(job_id).await?;
+        let mut open = tasks.iter().filter(|task| !task.status.is_terminal());
+        let Some((task_id, question)) = open.find_map(|task| Some((task.task_id, task.question.as_deref()?)))
+        else {
+            return self
+                .screen
+                .print_notice(&format!("{advice}, or stop the turn with Ctrl-C"));
+        };
+        self.discard_input(lines).await?;
+        self.prompted = Some((job_id, Prompted::Answer(task_id)));
+        let choices = match question.choices.join(" / ") {
+            choices if choices.is_empty() => choices,
+            choices => format!(" ({choices})"),
+        };
+        self.screen.print_notice(&display::sanitize_text(&format!(
+            "[question] {}{choices}",
+            question.text
+        )))
     }
 
     fn handle_entry(&mut self, entry: &ConversationEntry, is_shown: bool) -> Result<(), CommandFailure> {
@@ -524,11 +583,11 @@ impl ChatSession<'_> {
                 self.expects_text = self.pending.first().is_some_and(|to| self.is_streamed(*to));
             }
             ConversationEvent::Waiting { detail, .. } => remark = format!("[waiting: {detail}]"),
-            ConversationEvent::Resumed => self.prompted_approval = None,
+            ConversationEvent::Resumed => self.prompted = None,
             ConversationEvent::Reply { to, end } => {
                 self.pending.remove(to);
                 self.paused = None;
-                self.prompted_approval = None;
+                self.prompted = None;
                 self.has_failed |= end.status != JobStatus::Succeeded;
             }
             _ => {}

@@ -46,7 +46,7 @@ pub(super) fn plan(
     connect::fetch_missing_bundle(&setting, arguments.job.job.as_deref())?;
     let mut spec = job_file::load_or_build(arguments.job.job.as_deref(), flags)?;
     spec.labels.extend(switches.labels());
-    add_table_images(&mut spec);
+    add_table_images(&mut spec, connect::is_remote(&setting))?;
     let has_rows = spec.rows.is_some();
     let tables = spec.inputs.iter().filter(|_| !has_rows && spec.bundle.is_some());
     for warning in tables.filter_map(|input| chunk_warning(input.path.file_name()?.to_str()?)) {

@@ -70,7 +70,7 @@ pub(super) fn run(
     spec.draft |= draft;
     spec.user = user.or(spec.user);
     spec.labels.extend(unique_labels(labels)?);
-    super::switches::add_table_images(&mut spec);
+    super::switches::add_table_images(&mut spec, connect::is_remote(&setting))?;
     if spec.rows.is_some() && ending.out.as_ref().and_then(TableFormat::of).is_some() {
         return Err(UserError::new(
             &codes::USAGE,

@@ -1,6 +1,8 @@
 //! The flags `--images` and `--web`, and the warnings for a job that may need one of them.
 
 use anthill_bundle::roles::Roles;
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
 use anthill_contracts::job::attachment::{IMAGE_EXTENSIONS, IMAGES_LABEL, IMAGES_REMEDY, is_image_path};
 use anthill_contracts::job::spec::{InputSpec, JobSpec};
 use anthill_contracts::job::web::{WEB_LABEL, WEB_TOOLS};
@@ -31,11 +33,17 @@ impl JobSwitches {
 }
 
 /// If a table that uses images has no input, adds the images and PDFs in and below the table's directory.
-pub(super) fn add_table_images(spec: &mut JobSpec) {
+pub(super) fn add_table_images(spec: &mut JobSpec, is_remote: bool) -> Result<(), UserError> {
     let folder = spec.rows.as_ref().and_then(|rows| rows.path.parent());
     let Some(folder) = folder.filter(|_| spec.uses_images() && spec.inputs.is_empty()) else {
-        return;
+        return Ok(());
     };
+    // The table may be in a directory of unrelated pictures.
+    if is_remote {
+        let message =
+            "name the directory of the table's images with `--input DIR`; all of its documents are uploaded";
+        return Err(UserError::new(&codes::USAGE, message));
+    }
     let any_case = |extension: &&str| {
         let letters = extension
             .chars()
@@ -47,6 +55,7 @@ pub(super) fn add_table_images(spec: &mut JobSpec) {
         include,
         ..InputSpec::whole(folder.to_owned())
     }];
+    Ok(())
 }
 
 /// Warns about web tools that are off, and about images among the inputs that will be skipped.

@@ -6,10 +6,11 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use serde::{Deserialize, Serialize};
-
 use super::chain::ChainLink;
 use super::document::{Passage, Structure};
+pub use super::image_files::{
+    AttachmentSize, IMAGE_EXTENSIONS, IMAGES_REMEDY, PreparedAttachment, is_attachment_path, is_image_path,
+};
 use super::spec::JobSpec;
 use crate::digest::{Blob, Digest};
 use crate::id::TenantId;
@@ -18,9 +19,6 @@ use crate::ports::tool::{ToolContext, ToolOutput};
 
 /// The label that turns attachments on for a job, if its value is `true`.
 pub const IMAGES_LABEL: &str = "anthill-images";
-
-/// Tells a user how to turn attachments on.
-pub const IMAGES_REMEDY: &str = "add `--images`, or the label `anthill-images = \"true\"`";
 
 /// Maximum size of a file that is attached.
 pub const FILE_BYTES_MAX: usize = 20 * 1024 * 1024;
@@ -37,42 +35,14 @@ pub const COUNT_MAX: usize = 8;
 /// The start of a PDF's `data:` URL.
 pub const PDF_PREFIX: &str = "data:application/pdf;base64,";
 
+/// The start of a line in which a built-in tool returns a file. Other `data:` URLs in its output are a document's text.
+pub const FILE_PREFIX: &str = "data:image/x-anthill;base64,";
+
+/// The text of a document that is only an image or a scan.
+pub const PLACEHOLDER: &str = "This file is an image or a scan, so it has no text to search.\n";
+
 /// The text that replaces an image in an MCP server's result if attachments are off.
 pub const OMITTED_IMAGE: &str = "[image omitted]";
-
-/// The extensions of image files, including those of formats that are refused.
-pub const IMAGE_EXTENSIONS: &[&str] = &[
-    "avif", "bmp", "gif", "heic", "heif", "jpeg", "jpg", "png", "tif", "tiff", "webp",
-];
-
-/// The size of an attachment, which determines its cost.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum AttachmentSize {
-    /// An image's width and height.
-    Pixels(u32, u32),
-    /// A PDF's number of pages.
-    Pages(u32),
-}
-
-impl AttachmentSize {
-    /// Returns the approximate number of tokens with a typical model.
-    pub fn typical_tokens(self) -> u64 {
-        match self {
-            Self::Pixels(width, height) => u64::from(width.div_ceil(28)) * u64::from(height.div_ceil(28)),
-            Self::Pages(pages) => u64::from(pages) * 1600,
-        }
-    }
-}
-
-/// A file in a form that providers accept.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct PreparedAttachment {
-    /// The content, as a `data:` URL.
-    pub url: String,
-    pub size: AttachmentSize,
-}
 
 impl PreparedAttachment {
     pub const fn new(url: String, size: AttachmentSize) -> Self {
@@ -181,27 +151,6 @@ impl Attachment {
     }
 }
 
-fn has_extension(text: &str, extensions: &[&str]) -> bool {
-    let is_listed = |own: &str| {
-        extensions
-            .iter()
-            .any(|extension| extension.eq_ignore_ascii_case(own))
-    };
-    text.trim()
-        .rsplit_once('.')
-        .is_some_and(|(stem, own)| !stem.is_empty() && !stem.contains('\n') && is_listed(own))
-}
-
-/// Whether a text looks like the path of an image.
-pub fn is_image_path(text: &str) -> bool {
-    has_extension(text, IMAGE_EXTENSIONS)
-}
-
-/// Whether a text looks like the path of an image or a PDF.
-pub fn is_attachment_path(text: &str) -> bool {
-    is_image_path(text) || has_extension(text, &["pdf"])
-}
-
 /// Returns the uploaded files that a chat message attaches. Each is written as `![TEXT](upload/DIGEST/NAME)`.
 pub fn attached_uploads(message: &str) -> impl Iterator<Item = &str> {
     message
@@ -209,7 +158,7 @@ pub fn attached_uploads(message: &str) -> impl Iterator<Item = &str> {
         .flat_map(|line| line.split("![").skip(1))
         .filter_map(|rest| {
             let (path, _) = rest.split_once("](")?.1.split_once(')')?;
-            path.starts_with("upload/").then_some(path)
+            path.starts_with("upload/b3:").then_some(path)
         })
 }
 
@@ -227,6 +176,21 @@ impl JobSpec {
     /// Whether the job's models are shown images and scanned PDFs.
     pub fn uses_images(&self) -> bool {
         self.labels.get(IMAGES_LABEL).is_some_and(|value| value == "true")
+    }
+
+    /// Returns the files that the earlier messages of the job's conversation attach.
+    pub fn earlier_uploads(&self) -> impl Iterator<Item = &str> {
+        let history = self.conversation.iter().flat_map(|context| &context.history);
+        history.flat_map(|turn| attached_uploads(&turn.message))
+    }
+
+    /// Returns the index of the input that holds an attached upload.
+    pub fn upload_input(&self, upload: &str) -> Option<usize> {
+        // A daemon may have replaced the input's path with that of its own copy.
+        let ending = upload.trim_start_matches("upload/b3:");
+        self.inputs
+            .iter()
+            .position(|input| input.path.to_string_lossy().ends_with(ending))
     }
 }
 

@@ -24,7 +24,7 @@ pub const SKILL: &str = "skill";
 
 /// Maps the tool names of coding assistants to the equivalent built-in tools. Each key is a space-separated
 /// list of lowercase names.
-pub const ALIASES: [(&str, &[&str]); 12] = [
+pub const ALIASES: [(&str, &[&str]); 11] = [
     (
         "read read/* read/readfile search/readfile readfile view notebookread",
         &["read_file"],
@@ -63,17 +63,20 @@ pub const ALIASES: [(&str, &[&str]); 12] = [
         &["bash"],
     ),
     ("changes search/changes git_diff git_status", &["show_changes"]),
-    (
-        "task agent agent/* agent/runsubagent runsubagent custom-agent",
-        &[DELEGATE],
-    ),
     ("all", &DEFAULTS),
 ];
 
-/// Returns [`ALIASES`], followed by the aliases of the web tools.
+/// Returns [`ALIASES`], followed by the aliases of `delegate` and the web tools.
 pub fn aliases() -> impl Iterator<Item = (&'static str, &'static [&'static str])> {
-    let web: [(&str, &[&str]); 2] = [("webfetch web/fetch", &[WEB_FETCH]), ("websearch", &[WEB_SEARCH])];
-    ALIASES.into_iter().chain(web)
+    let others: [(&str, &[&str]); 3] = [
+        (
+            "task agent agent/* agent/runsubagent runsubagent custom-agent",
+            &[DELEGATE],
+        ),
+        ("webfetch web/fetch", &[WEB_FETCH]),
+        ("websearch", &[WEB_SEARCH]),
+    ];
+    ALIASES.into_iter().chain(others)
 }
 
 /// Returns the built-in tools that correspond to a coding assistant's tool name.

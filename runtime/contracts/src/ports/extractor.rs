@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::job::attachment::PreparedAttachment;
 use crate::job::document::SkipReason;
+use crate::job::image_files::PreparedAttachment;
 
 /// Extracts the text of documents. The methods may block, and must always return the same text for the same file.
 pub trait Extractor: Send + Sync {

@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 use crate::codes::{self, Code};
 use crate::digest::{Blob, Digest};
 use crate::fault::{AgentFailure, UserError};
-use crate::job::attachment::{IMAGES_REMEDY, is_image_path};
 use crate::job::document::{
     DocumentKind, DocumentSlice, Encoding, Passage, SkipReason, SkippedFile, SourceRange,
 };
 use crate::job::extracted_text::Provenance;
+use crate::job::image_files::{IMAGES_REMEDY, is_image_path};
 use crate::job::table::{self, BatchBuilder, TableHeader, TableRequest};
 use crate::job::task::ReasonCode;
 use crate::job::workspace::WorkspaceSpec;

@@ -1,10 +1,9 @@
 //! The `list_files` and `read_file` tools, which list a job's documents and read their raw content.
 
-use anthill_contracts::job::attachment::{FILE_BYTES_MAX, PDF_PREFIX, is_attachment_path};
+use anthill_contracts::job::attachment::{FILE_BYTES_MAX, FILE_PREFIX, PLACEHOLDER, is_attachment_path};
 use anthill_contracts::job::document::{DocumentKind, DocumentSlice, Encoding, Passage};
 use anthill_contracts::ports::sources::Document;
 use anthill_contracts::ports::tool::ToolOutput;
-use anthill_documents::is_pdf;
 use anthill_text::{encoding, name};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use schemars::JsonSchema;
@@ -45,12 +44,16 @@ impl RunBuiltinTool for ListFiles {
         let mut found = 0;
         for document in listing.documents.iter().filter(|document| wanted(&document.path)) {
             found += 1;
-            let line = format!(
-                "{} ({}, {} bytes)\n",
-                name::for_display(&document.path),
-                kind_label(document.kind),
-                document.bytes
-            );
+            let path = name::for_display(&document.path);
+            let line = if view.sources().is_visual(&document.path) {
+                format!("{path} (image or scan)\n")
+            } else {
+                format!(
+                    "{path} ({}, {} bytes)\n",
+                    kind_label(document.kind),
+                    document.bytes
+                )
+            };
             if output.push(&line) == PushOutcome::Included {
                 last_shown = &document.path;
             }
@@ -164,31 +167,39 @@ impl ReadFile {
     }
 }
 
-/// Returns the result of `read_file` if its path names an image or a scan.
-pub(super) fn read_image(view: &InputView, arguments: &Value) -> Option<Result<ToolOutput, String>> {
-    let given = arguments["path"].as_str()?;
-    let path = match view.document(given) {
-        Ok(document) if view.sources().is_visual(&document.path) => document.path,
+/// Adds the file to the result of `read_file`, if it is an image or has scanned pages.
+pub(super) fn with_image(
+    view: &InputView,
+    arguments: &Value,
+    read: Result<ToolOutput, String>,
+) -> Result<ToolOutput, String> {
+    let given = arguments["path"].as_str().unwrap_or_default();
+    let (path, has_text) = match view.document(given) {
+        Ok(document) if view.sources().is_visual(&document.path) => {
+            (document.path, document.bytes != PLACEHOLDER.len() as u64)
+        }
         // A workspace lists only its text files.
-        Err(_) if is_attachment_path(given) => given.trim_start_matches("./").to_owned(),
-        _ => return None,
+        Err(_) if is_attachment_path(given) => (given.trim_start_matches("./").to_owned(), false),
+        _ => return read,
     };
-    let bytes = view.sources().file_bytes(&path, FILE_BYTES_MAX as u64 + 1).ok()?;
-    Some(Ok(ToolOutput::success(format!(
-        "{}:\n{}",
-        name::for_display(&path),
-        data_url(&bytes)
-    ))))
+    if has_text && arguments["start"].as_u64().is_some_and(|start| start > 0) {
+        return read;
+    }
+    let Ok(bytes) = view.sources().file_bytes(&path, FILE_BYTES_MAX as u64 + 1) else {
+        return read;
+    };
+    let mut output = if has_text {
+        read?
+    } else {
+        ToolOutput::success(format!("{}:", name::for_display(&path)))
+    };
+    output.text.extend(["\n", &data_url(&bytes)]);
+    Ok(output)
 }
 
-/// Encodes a file for the agent to attach. The agent detects an image's format by its content.
+/// Encodes a file for the agent to attach. The agent detects the format by the content.
 pub(super) fn data_url(bytes: &[u8]) -> String {
-    let prefix = if is_pdf(bytes) {
-        PDF_PREFIX
-    } else {
-        "data:image/unknown;base64,"
-    };
-    prefix.to_owned() + &BASE64_STANDARD.encode(bytes)
+    FILE_PREFIX.to_owned() + &BASE64_STANDARD.encode(bytes)
 }
 
 /// The text of a file range, narrowed to character boundaries.

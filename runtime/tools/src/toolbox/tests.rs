@@ -136,6 +136,8 @@ fn every_tool_describes_itself_and_its_arguments() {
             "edit_file",
             "show_changes",
             "write_file",
+            "web_fetch",
+            "web_search",
             "post_artifact"
         ]
     );

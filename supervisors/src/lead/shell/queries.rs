@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use anthill_actors::row_files::key_with_files;
 use anthill_actors::step_agent::AgentPorts;
 use anthill_actors::worker::{TaskInputs, load_task_view};
 use anthill_contracts::digest::{Blob, Digest};
@@ -85,6 +86,17 @@ impl LeadShell {
 }
 
 async fn compute_memo_key(lookup: &MemoLookup, ports: &AgentPorts) -> Option<Digest> {
+    let row = lookup
+        .item
+        .as_ref()
+        .filter(|_| lookup.spec.rows.is_some() && lookup.spec.uses_images());
+    if let Some(row) = row.and_then(|row| row.value.clone()) {
+        let key = lookup.key(&ports.roles, &ports.natives, &Coverage::default())?;
+        let sources = Arc::clone(&ports.sources);
+        return tokio::task::spawn_blocking(move || key_with_files(key, &row, &*sources))
+            .await
+            .ok()?;
+    }
     if lookup.item.is_some() || lookup.spec.inputs.is_empty() {
         return lookup.key(&ports.roles, &ports.natives, &Coverage::default());
     }

@@ -5,6 +5,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::job::attachment::{COUNT_MAX, IMAGES_REMEDY, attached_uploads};
 use anthill_contracts::job::spec::{InputSpec, JobSpec};
 use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::services::JobControl;
 
 use super::ConversationService;
 
@@ -32,12 +33,14 @@ impl ConversationService {
             if path.split('/').count() < 3 {
                 return invalid("invalid attachment: expected `upload/DIGEST/NAME`".to_owned());
             }
-            let trial = JobSpec {
-                goal: "Hello".to_owned(),
-                inputs: vec![InputSpec::whole(path.into())],
-                ..job.clone()
-            };
-            if self.jobs.control(caller).forecast(trial).await?.documents == 0 {
+            if self
+                .jobs
+                .control(caller)
+                .forecast(trial_job(job, path))
+                .await?
+                .documents
+                == 0
+            {
                 return invalid(format!(
                     "`{path}` cannot be read: attach a PNG, JPEG, WebP, GIF, BMP or PDF file"
                 ));
@@ -47,25 +50,40 @@ impl ConversationService {
     }
 }
 
-/// Returns a turn's spec with the files of its message, and of as many of the latest earlier ones as `turns_max` and the
-/// limit allow.
-pub(super) fn with_attachments(turn: &JobSpec, turns_max: usize) -> JobSpec {
+/// Returns a turn's spec with the files of its message, and of the latest earlier ones up to the limit.
+pub(super) fn with_attachments(turn: &JobSpec) -> JobSpec {
     let mut spec = turn.clone();
-    let earlier = turn
-        .conversation
-        .iter()
-        .flat_map(|context| context.history.iter().rev())
-        .take(turns_max);
-    let messages = std::iter::once(&turn.goal).chain(earlier.map(|past| &past.message));
-    for path in messages
-        .flat_map(|message| attached_uploads(message))
-        .filter(|_| turn.uses_images())
-        .take(SHOWN_MAX)
-    {
+    let earlier: Vec<&str> = turn.earlier_uploads().collect();
+    let uploads = attached_uploads(&turn.goal).chain(earlier.into_iter().rev());
+    for path in uploads.filter(|_| turn.uses_images()).take(SHOWN_MAX) {
         let input = InputSpec::whole(path.into());
         if !spec.inputs.contains(&input) {
             spec.inputs.push(input);
         }
     }
     spec
+}
+
+/// Like [`with_attachments`], but without the files of earlier messages that have expired or been erased.
+pub(super) async fn with_remaining_attachments(turn: &JobSpec, control: &dyn JobControl) -> JobSpec {
+    let mut spec = with_attachments(turn);
+    for path in turn.earlier_uploads() {
+        let Some(index) = spec.upload_input(path) else {
+            continue;
+        };
+        let forecast = control.forecast(trial_job(turn, path)).await;
+        if forecast.is_err_and(|problem| problem.code == &codes::UPLOAD_NOT_FOUND) {
+            spec.inputs.remove(index);
+        }
+    }
+    spec
+}
+
+/// Returns a job whose forecast shows whether an upload can be read.
+fn trial_job(job: &JobSpec, path: &str) -> JobSpec {
+    JobSpec {
+        goal: "Hello".to_owned(),
+        inputs: vec![InputSpec::whole(path.into())],
+        ..job.clone()
+    }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
+use anthill_contracts::job::attachment::IMAGES_LABEL;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::status::JobStatus;
 use anthill_contracts::job::task::ReasonCode;
@@ -17,7 +18,7 @@ use serde_json::json;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::attachments::with_attachments;
+use super::attachments::{with_attachments, with_remaining_attachments};
 use super::log::{ConversationAddress, ConversationLog};
 use super::notes::UserNotes;
 use super::outcome::{failure_event, is_transient};
@@ -216,7 +217,7 @@ impl ConversationService {
             return Ok(DriverAction::Append(failure_event(turn, cause), Attachment::None));
         }
         let spec = if turn.to.is_some() {
-            with_attachments(&turn.spec, usize::MAX)
+            with_attachments(&turn.spec)
         } else {
             summary_job(&turn.spec)?
         };
@@ -254,7 +255,7 @@ impl ConversationService {
             Err(problem) if problem.code == &codes::UPLOAD_NOT_FOUND && turn.to.is_some() => {
                 control
                     .submit(Submission {
-                        spec: with_attachments(&turn.spec, 0),
+                        spec: Box::pin(with_remaining_attachments(&turn.spec, &*control)).await,
                         key,
                     })
                     .await
@@ -353,6 +354,8 @@ impl ConversationService {
 }
 
 fn summary_job(turn: &JobSpec) -> Result<JobSpec, UserError> {
+    let mut labels = turn.labels.clone();
+    labels.remove(IMAGES_LABEL);
     let spec = json!({
         "name": "summary",
         "goal": "Summarize the conversation so far.",
@@ -363,7 +366,7 @@ fn summary_job(turn: &JobSpec) -> Result<JobSpec, UserError> {
         "knowledge": { "use": false },
         "work": { "context_tokens_max": turn.work.context_tokens_max.saturating_mul(2).clamp(32_000, 2_000_000) },
         "conversation": turn.conversation,
-        "labels": turn.labels,
+        "labels": labels,
     });
     serde_json::from_value(spec).map_err(|error| UserError::new(&codes::DEFECT, error))
 }

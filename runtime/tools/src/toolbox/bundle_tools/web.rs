@@ -1,6 +1,6 @@
 //! The `web_fetch` and `web_search` tools. They use the HTTP client and the address rules of bundle-defined tools.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anthill_contracts::job::document::{Encoding, SkipReason};
@@ -13,7 +13,7 @@ use anthill_contracts::secret::SecretRef;
 use anthill_documents::{is_image, is_pdf, readable_text};
 use anthill_text::encoding;
 use anthill_text::line::shorten;
-use html5gum::{Token, Tokenizer};
+use anthill_text::page_url::has_dot_segment;
 use reqwest::Url;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -24,7 +24,8 @@ use super::{BundleToolRunner, RESULT_BYTES_MAX};
 use crate::toolbox::arguments::ArgumentSchema;
 use crate::toolbox::files::data_url;
 
-const LINKS_MAX: usize = 100;
+mod html;
+
 const RESULTS_MAX: usize = 10;
 
 /// The operator's settings for the web tools.
@@ -102,16 +103,32 @@ impl BundleToolRunner {
                 origin.trim_end_matches('.')
             )));
         }
+        // A rule about the path must see the path that is requested.
+        if has_dot_segment(url.split(['?', '#']).next().unwrap_or_default())
+            || url.contains(|letter: char| letter == '\\' || letter.is_control())
+        {
+            return Err(ToolOutput::failure(
+                "invalid URL: expected one without `.` or `..` segments, backslashes or control characters",
+            ));
+        }
         let download = self.http.download(requested.clone()).await?;
         let accepts_images = context.accepts_images();
         let reading = tokio::task::spawn_blocking(move || {
-            let text = match page_text(&download, extractor.as_deref()) {
+            let text = match page_text(&download, extractor.as_deref(), accepts_images) {
+                Ok(text)
+                    if accepts_images
+                        && is_pdf(&download.bytes)
+                        && text.contains(SkipReason::Scanned.description()) =>
+                {
+                    format!("{text}\n{}", data_url(&download.bytes))
+                }
                 Err(_) if accepts_images && (is_image(&download.bytes) || is_pdf(&download.bytes)) => {
                     data_url(&download.bytes)
                 }
                 Err(SkipReason::Empty) => {
                     return Err(
-                        "the page has no text; it may need JavaScript, which does not run here".to_owned(),
+                        "the page has no text; it may need a browser to run its scripts or to redirect"
+                            .to_owned(),
                     );
                 }
                 text => {
@@ -165,7 +182,11 @@ impl BundleToolRunner {
     }
 }
 
-fn page_text(download: &Download, extractor: Option<&dyn Extractor>) -> Result<String, SkipReason> {
+fn page_text(
+    download: &Download,
+    extractor: Option<&dyn Extractor>,
+    has_images: bool,
+) -> Result<String, SkipReason> {
     let is_html = download.media_type.contains("html") && !is_pdf(&download.bytes);
     let declared =
         (download.encoding != Encoding::Utf8).then(|| encoding::decode(&download.bytes, download.encoding));
@@ -173,64 +194,17 @@ fn page_text(download: &Download, extractor: Option<&dyn Extractor>) -> Result<S
         .flatten()
         .filter(|_| is_html || download.media_type.starts_with("text/"));
     let bytes = declared.as_ref().map_or(&*download.bytes, String::as_bytes);
-    let mut text = readable_text(if is_html { "page.html" } else { "page" }, bytes, extractor)?;
-    if is_html {
-        text += &format_links(bytes, &download.url);
-    }
+    let mut text = if is_html {
+        readable_text("page.html", &html::annotate(bytes), extractor)?
+            + &html::format_links(bytes, &download.url, has_images)
+    } else {
+        readable_text("page", bytes, extractor)?
+    };
     if text.len() > RESULT_BYTES_MAX {
         text.truncate(text.floor_char_boundary(RESULT_BYTES_MAX));
         text += "\n[cut: the rest of the result is too long to keep]";
     }
     Ok(text)
-}
-
-/// Lists the first links of a page, except those of its navigation.
-fn format_links(html: &[u8], base: &Url) -> String {
-    let is_navigation = |name: &[u8]| matches!(name, b"nav" | b"footer");
-    let mut seen = BTreeSet::from([base.clone()]);
-    let mut lines = Vec::new();
-    let mut open: Option<(Url, Vec<u8>)> = None;
-    let mut navigation_depth = 0_usize;
-    for token in Tokenizer::new(html).flatten() {
-        match token {
-            Token::StartTag(tag) if is_navigation(&tag.name) => navigation_depth += 1,
-            Token::EndTag(tag) if is_navigation(&tag.name) => {
-                navigation_depth = navigation_depth.saturating_sub(1);
-            }
-            Token::StartTag(tag)
-                if tag.name.as_slice() == b"a" && navigation_depth == 0 && lines.len() < LINKS_MAX =>
-            {
-                let target = tag
-                    .attributes
-                    .get(b"href".as_slice())
-                    .and_then(|href| base.join(&String::from_utf8_lossy(href)).ok());
-                open = target
-                    .filter(|url| url.scheme().starts_with("http"))
-                    .map(|url| (url, Vec::new()));
-            }
-            Token::String(text) => open
-                .iter_mut()
-                .for_each(|(_, label)| label.extend_from_slice(&text)),
-            Token::EndTag(tag) if tag.name.as_slice() == b"a" => {
-                let Some((mut url, label)) = open.take() else {
-                    continue;
-                };
-                url.set_fragment(None);
-                if seen.insert(url.clone()) {
-                    lines.push(format!(
-                        "- {}: {url}",
-                        shorten(&String::from_utf8_lossy(&label), 80)
-                    ));
-                }
-            }
-            _ => {}
-        }
-    }
-    if lines.is_empty() {
-        String::new()
-    } else {
-        format!("\nLinks:\n{}", lines.join("\n"))
-    }
 }
 
 /// Formats the response of `SearXNG` or Brave.

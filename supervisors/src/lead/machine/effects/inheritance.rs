@@ -325,18 +325,18 @@ impl Inheritance {
         rendered_question: Option<&RenderedQuestion>,
     ) -> Option<String> {
         let (asked, question) = self.questions.get(&task_id)?;
-        question
-            .answer
-            .clone()
-            // The `part` of an agent's question has IDs that belong to its own job.
-            .filter(|_| {
-                **asked
-                    == PlanNode {
-                        part: asked.part.clone(),
-                        ..node.clone()
-                    }
-                    && question.wording.as_deref() == rendered_question
-            })
+        let is_same = if node.part.is_none() {
+            **asked == *node && question.wording.as_deref() == rendered_question
+        } else {
+            let has_same_text =
+                |other: &PlanNode| other.instructions == node.instructions && other.choices == node.choices;
+            // An agent that was made to redo its work may have received another answer since.
+            let is_contradicted = self.questions.values().any(|(other, later)| {
+                other.parent() == asked.parent() && has_same_text(other) && later.answer != question.answer
+            });
+            has_same_text(asked) && !is_contradicted
+        };
+        question.answer.clone().filter(|_| is_same)
     }
 }
 

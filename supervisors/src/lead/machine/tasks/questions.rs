@@ -21,6 +21,7 @@ use serde_json::Value;
 
 use crate::lead::machine::LeadAction;
 use crate::lead::machine::journal::buffer::JournalBuffer;
+use crate::lead::machine::plan::parts::root_task;
 use crate::lead::machine::teams::coordination::next_deadline;
 
 /// A person's answer to a task's question.
@@ -90,6 +91,7 @@ pub(crate) fn ask_person(
         let attempt = task.map_or(0, |task| task.attempt) + 1;
         let now = record.now.0;
         let until = node.wait.map(|wait| Timestamp(now.saturating_add(wait.0)));
+        let wording = wording.or_else(|| item_wording(&record.job, node));
         let inherited = record.inheritance.answer(task_id, node, wording.as_deref());
         record.emit(JobEvent::TaskStarted { task_id, attempt });
         record.emit(JobEvent::QuestionAsked {
@@ -102,6 +104,15 @@ pub(crate) fn ask_person(
         }
     }
     arm_answer_timer(record, task_id);
+}
+
+/// Returns an agent's question together with the row or item that the agent works on, if it has one.
+fn item_wording(job: &JobState, node: &PlanNode) -> Option<Box<RenderedQuestion>> {
+    let item = job.tasks.get(&root_task(job, node.parent()?))?.item.as_ref()?;
+    Some(Box::new(RenderedQuestion {
+        text: node.instructions.clone()?,
+        about: [("item".to_owned(), item.text().chars().take(500).collect())].into(),
+    }))
 }
 
 /// Arms a timer for the answer's deadline. The timer is only an estimate, because the system clock may change

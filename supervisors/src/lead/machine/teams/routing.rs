@@ -60,7 +60,9 @@ impl<B: MutantConfig> Lead<B> {
             .decision
                 != PolicyDecision::Deny
         };
-        let allowed = choice.options.iter()
+        let allowed = choice
+            .options
+            .iter()
             .map(|option| with_role(role_name(&option.name)))
             .find(is_allowed);
         allowed.or_else(|| Some(with_role(role_name(&choice.taken))))

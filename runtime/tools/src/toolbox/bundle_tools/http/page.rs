@@ -23,22 +23,27 @@ pub(crate) struct Download {
 }
 
 impl ToolHttpClients {
-    /// Follows redirects only within a host, so that the policy sees every other host in a call of its own.
+    /// Follows only redirects that keep the host, path and query, so that the policy sees every other URL in a call of its own.
     pub(crate) async fn download(&self, mut url: Url) -> Result<Download, ToolOutput> {
         let client = self.read_client.get_or_init(|| build_client(self.builder()?));
         let client = client.as_ref().map_err(ToolOutput::failure)?;
-        let site = |url: &Url| {
-            url.host_str()
-                .map(|host| host.trim_start_matches("www.").to_owned())
+        let place = |url: &Url| {
+            let host = url.host_str().unwrap_or_default().trim_start_matches("www.");
+            format!(
+                "{host}:{:?}{}?{:?}",
+                url.port(),
+                url.path().trim_end_matches('/'),
+                url.query()
+            )
         };
         for _ in 0..=REDIRECTS_MAX {
             url = self.rules.page_url(url).map_err(ToolOutput::failure)?;
             let request = client.get(url.clone()).header(ACCEPT, "text/html, */*;q=0.8");
             let mut response = request.send().await.map_err(|error| transport_error(&error))?;
             if let Some(next) = redirect_target(&url, &response) {
-                if site(&next) != site(&url) {
+                if place(&next) != place(&url) {
                     return Err(ToolOutput::failure(format!(
-                        "the page has moved to another host; to read it, fetch {:.2000}",
+                        "the page has moved; to read it, fetch {:.2000}",
                         next.as_str()
                     )));
                 }
