@@ -363,8 +363,9 @@ pub fn open_sources(spec: &JobSpec, data_dir: &Path) -> Result<SourcesRef, Sourc
     // Mark the uploads as in use before the job is known to be running: a garbage collection in progress may already
     // have listed the open jobs.
     UploadFolder::mark_used(data_dir, inputs.iter().map(|input| input.path.as_path()));
-    let sources =
-        open_inputs(&inputs, SourceLimits::from_spec(&spec.work), data_dir)?.with_images(spec.uses_images());
+    let sources = open_inputs(&inputs, SourceLimits::from_spec(&spec.work), data_dir)?
+        .with_images(spec.uses_images())
+        .with_chat_paths(spec);
     Ok(Arc::new(match spec.workspace {
         Some(_) => sources.without_generated(own).with_ignore_files(),
         None => sources.without_generated(own),

@@ -15,9 +15,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use ::metrics::counter;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::UserError;
+use anthill_contracts::job::attachment::attached_uploads;
 use anthill_contracts::job::document::{DocumentSlice, Passage, SkipReason, SkippedFile, SourceRange};
 use anthill_contracts::job::extracted_text::{Provenance, TextRef};
-use anthill_contracts::job::spec::{InputSpec, WorkSpec};
+use anthill_contracts::job::spec::{InputSpec, JobSpec, WorkSpec};
 use anthill_contracts::job::table::{BatchBuilder, TableHeader, TableRequest};
 use anthill_contracts::job::workspace::WorkspaceSpec;
 use anthill_contracts::ports::extractor::Extractor;
@@ -142,10 +143,15 @@ impl FolderSources {
         self
     }
 
-    /// Gives the first input's documents the paths that they would have if it were the only input.
+    /// Keeps the paths of a chat's only input when its attachments become further inputs.
     #[must_use]
-    pub fn without_first_label(mut self) -> Self {
-        self.roots.remove_first_label();
+    pub fn with_chat_paths(mut self, spec: &JobSpec) -> Self {
+        let attached = attached_uploads(&spec.goal).chain(spec.earlier_uploads());
+        if spec.conversation.is_some()
+            && attached.filter_map(|upload| spec.upload_input(upload)).min() == Some(1)
+        {
+            self.roots.remove_first_label();
+        }
         self
     }
 

@@ -48,8 +48,7 @@ pub fn readable_text(
             }
             let (passages, ranges): (Vec<&str>, Vec<_>) = block.split_passages().into_iter().unzip();
             let code = ranges.first().zip(ranges.last()).filter(|_| block.role.is_code);
-            let code =
-                code.and_then(|(first, last)| code_text(decoded.text(), first.0, last.1));
+            let code = code.and_then(|(first, last)| code_text(decoded.text(), first.0, last.1));
             text.extend([&code.unwrap_or_else(|| passages.join(" ")), "\n"]);
         }
     }

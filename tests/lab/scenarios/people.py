@@ -76,7 +76,8 @@ def corrected_answer(world: World) -> None:
     world.shell("anthill job answer job_ member-question1 city")
     world.shell("anthill job invalidate job_ member --because wrong", None)
     world.shell("anthill job answer job_ member-question2 state")
-    assert QUESTION in world.shell("anthill job fork job_", None)
+    world.shell("anthill job fork job_")
+    assert "asks nobody" in world.provider.requests[-1]
 
 
 def question_guide(world: World) -> None:

@@ -30,19 +30,31 @@ def nearest_neighbours(server: str, cards: list[str], needs: list[str]) -> list[
         return list(reply["data"][0]["embedding"])
 
     def nearest(wanted: list[float]) -> int:
-        cosines = [sum(a * b for a, b in zip(wanted, card)) / math.hypot(*card) for card in vectors]
+        cosines = [
+            sum(a * b for a, b in zip(wanted, card)) / math.hypot(*card)
+            for card in vectors
+        ]
         return cosines.index(max(cosines))
 
     vectors = [embed(card) for card in cards]
     return [nearest(embed(text)) for text in needs]
 
 
-def route(program: Path, config: str, intents: list[str], needs: list[str]) -> list[str | None]:
+def route(
+    program: Path, config: str, intents: list[str], needs: list[str]
+) -> list[str | None]:
     """Returns the role that a daemon chooses for each text, or `None` if it refuses."""
 
     def choose(text: str) -> str | None:
         plan = {"nodes": [{"id": "work", "kind": "agent", "needs": {"about": text}}]}
-        job = {"name": "route", "goal": "Help.", "bundle": "bank", "model": "local/m", "shape": "plan", "plan": plan}
+        job = {
+            "name": "route",
+            "goal": "Help.",
+            "bundle": "bank",
+            "model": "local/m",
+            "shape": "plan",
+            "plan": plan,
+        }
         reply = post(f"http://{address}/v1/forecasts", job, key)
         if "no role meets" in str(reply):
             return None
@@ -52,11 +64,15 @@ def route(program: Path, config: str, intents: list[str], needs: list[str]) -> l
     with tempfile.TemporaryDirectory() as folder:
         Path(folder, "bank").mkdir()
         for intent in intents:
-            role = f"---\ndescription: {intent.replace('_', ' ')}\ntools: []\n---\nHelp.\n"
+            role = (
+                f"---\ndescription: {intent.replace('_', ' ')}\ntools: []\n---\nHelp.\n"
+            )
             Path(folder, f"bank/{intent}.md").write_text(role)
         Path(folder, "anthill.toml").write_text(config)
         command = [str(program.resolve()), "--config", "anthill.toml"]
-        daemon = subprocess.Popen([*command, "serve", "--json"], cwd=folder, stdout=subprocess.PIPE)
+        daemon = subprocess.Popen(
+            [*command, "serve", "--json"], cwd=folder, stdout=subprocess.PIPE
+        )
         try:
             assert daemon.stdout
             ready = next(line for line in daemon.stdout if b'"ready"' in line)
@@ -79,7 +95,9 @@ def main() -> None:
     requests = [text for text, _ in rows]
     expected = [intent.lower().strip("?") for _, intent in rows]
     intents = sorted(set(expected))
-    unrelated = [text for text, _ in json.loads(options.clinc150.read_text())["oos_test"]]
+    unrelated = [
+        text for text, _ in json.loads(options.clinc150.read_text())["oos_test"]
+    ]
     cards = [intent.replace("_", " ") for intent in intents]
     nearest = nearest_neighbours(options.embeddings, cards, requests)
     right = sum(intents[index] == intent for index, intent in zip(nearest, expected))
@@ -93,7 +111,10 @@ models.providers.local = {{ kind = "openai", base_url = "{options.embeddings}" }
         chosen = route(options.program, config + setting, intents, requests + unrelated)
         right = sum(role == intent for role, intent in zip(chosen, expected))
         refused = chosen[: len(rows)].count(None), chosen[len(rows) :].count(None)
-        print(f"{name}: {right} right, {refused[0]} refused; {refused[1]} of {len(unrelated)} unrelated refused", flush=True)
+        print(
+            f"{name}: {right} right, {refused[0]} refused; {refused[1]} of {len(unrelated)} unrelated refused",
+            flush=True,
+        )
 
 
 if __name__ == "__main__":

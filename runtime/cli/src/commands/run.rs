@@ -166,10 +166,9 @@ pub(super) fn warn_about_agents(spec: &JobSpec) {
         ),
         _ => {}
     }
-    // The input of such a table holds the files that its rows name.
-    let shows_input = spec.uses_images() && spec.rows.is_some();
+    // Images are attached for a role that cannot open them.
     if !spec.inputs.is_empty()
-        && !shows_input
+        && !spec.uses_images()
         && !asking.is_empty()
         && !roles.bundle().roles.values().any(|role| may_read_input(role))
     {

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anthill_contracts::id::TenantId;
-use anthill_contracts::job::attachment::attached_uploads;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::files::{FileKey, FileKind, FileStore};
 use anthill_contracts::ports::sources::{SourceError, SourcesRef};
@@ -182,13 +181,12 @@ impl DaemonFiles {
         )));
         let sources = boot::open_inputs(&inputs, SourceLimits::from_spec(&spec.work), &self.data_dir)?
             .with_images(spec.uses_images());
-        let mut sources = sources.with_labels(&labels).without_generated(own);
-        // A chat's attachments must not change the paths of its own input.
-        let attached = attached_uploads(&spec.goal).chain(spec.earlier_uploads());
-        if attached.filter_map(|upload| spec.upload_input(upload)).min() == Some(1) {
-            sources = sources.without_first_label();
-        }
-        Ok(Arc::new(sources))
+        Ok(Arc::new(
+            sources
+                .with_labels(&labels)
+                .with_chat_paths(spec)
+                .without_generated(own),
+        ))
     }
 }
 
