@@ -50,7 +50,10 @@ pub fn memo_key(
 ) -> Option<Digest> {
     let role = roles.get(node.role.as_ref()?)?;
     if let (Some(table), MemoInput::Item(row)) = (spec.table(), input) {
-        let key = table.layout.key.map(|_| (&spec.name, &row.label));
+        // Equal rows of a role that samples must not share a response.
+        let temperature = role.spec.settings.temperature.or(spec.work.temperature);
+        let is_sampled = temperature.is_some_and(|temperature| f64::from(temperature) > 0.0);
+        let key = (table.layout.key.is_some() || is_sampled).then_some((&spec.name, &row.label));
         return Some(Digest::of(
             json!([table.context?, candidate_models(spec, &role.spec), key, row.value])
                 .to_string()

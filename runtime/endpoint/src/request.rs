@@ -6,6 +6,7 @@ use std::num::NonZeroU32;
 use anthill_contracts::job::protocol::LESSONS_HEADING;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::model::{Delivery, ModelApi, RawRequest, ResolvedRequestData};
+use anthill_text::surrogate::find_lone_surrogate;
 use serde_json::value::RawValue;
 
 use crate::ClientCall;
@@ -38,7 +39,7 @@ pub(crate) fn read(api: ModelApi, body: &[u8], now: Timestamp) -> ParseResult<Cl
         .map_err(|error| format!("invalid request body: expected a JSON object: {error}"))?;
     // Reject lone surrogates, because anthill's checks cannot parse a name or URL that contains one, but a
     // provider might accept it.
-    if has_lone_surrogate(body) {
+    if find_lone_surrogate(body).is_some() {
         return Err(
             "invalid request body: it has half of a surrogate pair, such as `\\ud800`; send whole characters"
                 .to_owned(),
@@ -84,24 +85,6 @@ pub(crate) fn read(api: ModelApi, body: &[u8], now: Timestamp) -> ParseResult<Cl
             resolved: ResolvedRequestData::default(),
         },
     })
-}
-
-/// Whether valid JSON has an escaped surrogate without its other half.
-fn has_lone_surrogate(mut json: &[u8]) -> bool {
-    let half = |escape: &[u8]| match escape {
-        [b'\\', b'u', b'd' | b'D', digit, ..] => char::from(*digit).to_digit(16).map_or(0, |digit| digit / 4),
-        _ => 0,
-    };
-    while let Some(at) = memchr::memchr(b'\\', json) {
-        json = &json[at..];
-        let length = match half(json) {
-            2 if json.get(6..).map(half) == Some(3) => 12,
-            2 | 3 => return true,
-            _ => 2,
-        };
-        json = json.get(length..).unwrap_or_default();
-    }
-    false
 }
 
 /// Removes and returns the conversation if it is a list. A prompt that is a single string stays in `fields`.

@@ -251,6 +251,14 @@ impl ModelProvider for RemoteProvider {
         self.catalog.facts(model).options.vision == Some(true)
     }
 
+    fn added_fields(&self, model: &ModelName) -> Option<String> {
+        let bodies = [&self.config.body, &self.catalog.facts(model).options.body];
+        bodies
+            .iter()
+            .any(|body| !body.is_empty())
+            .then(|| serde_json::json!(bodies).to_string())
+    }
+
     fn api(&self, model: &ModelName) -> Option<ModelApi> {
         let name = &self.name;
         let config = &self.config;

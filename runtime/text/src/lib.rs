@@ -20,6 +20,7 @@ pub mod retry_after;
 pub mod script;
 pub mod sentence;
 pub mod share;
+pub mod surrogate;
 pub mod toml_file;
 pub mod totals;
 pub mod variables;

@@ -17,7 +17,7 @@ for line in sys.stdin:
     result = {
         "initialize": {"protocolVersion": "2025-11-25", "capabilities": {"tools": {}}, "serverInfo": {"name": "s", "version": "1"}},
         "tools/list": {"tools": [{"name": "shot", "inputSchema": {"type": "object"}, "annotations": {"readOnlyHint": True}}]},
-        "tools/call": {"content": [{"type": "image", "mimeType": "image/png", "data": "DATA"}]},
+        "tools/call": {"content": [{"type": "image", "mimeType": "image/png", "data": "DATA"}, {"type": "text", "text": "Cut at " + chr(0xD83D)}]},
     }.get(request["method"])
     reply = {"result": result} if result else {"error": {"code": -32601, "message": "unknown"}}
     if "id" in request:
@@ -40,13 +40,17 @@ def png(width: int, height: int = 8) -> bytes:
 
 def scan(pages: int) -> bytes:
     """Returns a PDF whose pages have only an image."""
-    drawing = b"600 0 0 800 0 0 cm BI /W 1 /H 1 /BPC 8 /CS /G ID x EI"
+    return pdf(pages, b"600 0 0 800 0 0 cm BI /W 1 /H 1 /BPC 8 /CS /G ID x EI")
+
+
+def pdf(pages: int, drawing: bytes) -> bytes:
+    font = b"/Resources<</Font<</F<</Type/Font/Subtype/Type1/BaseFont/Courier>>>>>>"
     kids = b" ".join(b"%d 0 R" % (4 + page) for page in range(pages))
     objects = [
         b"<</Type/Catalog/Pages 2 0 R>>",
         b"<</Type/Pages/Count %d/Kids[%s]>>" % (pages, kids),
         b"<</Length %d>>stream\n%s\nendstream" % (len(drawing), drawing),
-        *[b"<</Type/Page/Parent 2 0 R/MediaBox[0 0 600 800]/Contents 3 0 R>>"] * pages,
+        *[b"<</Type/Page/Parent 2 0 R/MediaBox[0 0 600 800]/Contents 3 0 R%s>>" % font] * pages,
     ]
     body = b"%PDF-1.4\n"
     table = b"xref\n0 %d\n0000000000 65535 f \n" % (len(objects) + 1)
@@ -231,6 +235,18 @@ def tool_images(world: World) -> None:
     world.run("--images")
     assert widths(world.provider.requests[-1]) == [7, 9]
     assert "attached below" in world.provider.requests[-1]
+    assert "Cut at \ufffd" in str(json.loads(world.provider.requests[-1]))
+
+
+def bold_letters(world: World) -> None:
+    letters = [
+        b"BT /F 10 Tf %.1f 700 Td (%c) Tj ET" % (50 + 6 * position + shift, letter)
+        for position, letter in enumerate(b"Toll 1100 euros")
+        for shift in [0, 0.3, 0.3]
+    ]
+    prepare(world, {"in/a.pdf": pdf(1, b" ".join(letters))}, "anthill: {input: item}")
+    world.run("--input in")
+    assert "Toll 1100 euros" in world.provider.requests[0]
 
 
 def terminal_chat(world: World) -> None:
@@ -299,6 +315,7 @@ SCENARIOS: list[Scenario] = [
     documents,
     read_file,
     tool_images,
+    bold_letters,
     terminal_chat,
     browser_chat,
 ]

@@ -52,6 +52,10 @@ impl ModelProvider for FaultInjectingProvider {
         self.provider.has_vision(model)
     }
 
+    fn added_fields(&self, model: &ModelName) -> Option<String> {
+        self.provider.added_fields(model)
+    }
+
     fn price(&self, model: &ModelName) -> Option<Price> {
         self.provider.price(model)
     }

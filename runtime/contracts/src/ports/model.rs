@@ -545,6 +545,11 @@ pub trait ModelProvider: Send + Sync {
         true
     }
 
+    /// Returns the fields that the configuration adds to each request for a model, if there are any.
+    fn added_fields(&self, _model: &ModelName) -> Option<String> {
+        None
+    }
+
     /// Returns an error message if the provider's configuration forbids sending this request's [`RawRequest`].
     fn objection(&self, _request: &ModelRequest) -> Option<String> {
         None

@@ -45,6 +45,8 @@ pub(super) struct Fragments {
     /// Whether the current operator has shown a glyph other than a space.
     is_in_string: bool,
     is_raised: bool,
+    /// The left edge and the baseline of the last glyph.
+    last_origin: (f64, f64),
     /// The number of glyphs other than spaces.
     pub(super) glyphs: usize,
 }
@@ -58,6 +60,15 @@ impl Fragments {
     pub(super) fn add(&mut self, text: &str, place: &GlyphPlacement) {
         if matches!(text.as_bytes(), b" " | b"\t" | b"\r" | b"\n" | b"\xC2\xA0") {
             self.pending_spaces += 1;
+            return;
+        }
+        // Bold is sometimes made by drawing each letter again, slightly shifted.
+        let (left, y) = std::mem::replace(&mut self.last_origin, (place.left, place.y));
+        let shift_max = (0.25 * (place.right - place.left)).min(0.1 * place.size);
+        if (place.left - left).abs() < shift_max
+            && (place.y - y).abs() < shift_max
+            && self.all.last().is_some_and(|last| last.text.ends_with(text))
+        {
             return;
         }
         self.glyphs += 1;

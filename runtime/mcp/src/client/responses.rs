@@ -1,5 +1,6 @@
 //! Lenient parsing of malformed responses. rmcp would skip them, and their calls would wait for the timeout.
 
+use anthill_text::surrogate::replace_lone_surrogates;
 use rmcp::ErrorData;
 use rmcp::model::{RequestId, ServerJsonRpcMessage, ServerResult};
 use serde_json::{Deserializer, Value, json};
@@ -28,6 +29,7 @@ pub(super) fn parse_message(text: &str, pending: &[RequestId]) -> Option<ServerJ
         }
         _ => true,
     };
+    let text = &*replace_lone_surrogates(text);
     serde_json::from_str(text)
         .ok()
         .filter(is_sound)
@@ -36,7 +38,8 @@ pub(super) fn parse_message(text: &str, pending: &[RequestId]) -> Option<ServerJ
 
 /// Finds responses, including batched and multi-line ones, in text that also has other output. If a response
 /// lacks a request ID, every `pending` request without a response of its own is failed.
-pub(super) fn salvage(mut text: &str, pending: &[RequestId]) -> Vec<ServerJsonRpcMessage> {
+pub(super) fn salvage(text: &str, pending: &[RequestId]) -> Vec<ServerJsonRpcMessage> {
+    let mut text = &*replace_lone_surrogates(text);
     let mut found = Vec::new();
     let mut problem = None;
     while let Some(start) = text.find('{') {

@@ -85,6 +85,10 @@ impl ModelProvider for MeteredProvider {
         self.inner.has_vision(model)
     }
 
+    fn added_fields(&self, model: &ModelName) -> Option<String> {
+        self.inner.added_fields(model)
+    }
+
     fn api(&self, model: &ModelName) -> Option<ModelApi> {
         self.inner.api(model)
     }

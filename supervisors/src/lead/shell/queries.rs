@@ -50,6 +50,7 @@ impl LeadShell {
         let corrections = self.corrections.clone();
         self.spawn(async move {
             let key = compute_memo_key(&lookup, &ports).await.filter(|_| shares_work);
+            let key = key.map(|key| with_provider_settings(key, &lookup, &ports));
             let memo = match key {
                 None => None,
                 Some(key) => {
@@ -83,6 +84,17 @@ impl LeadShell {
             input_message(LeadInput::PartialReady { body })
         });
     }
+}
+
+/// Extends a memo key with the fields that the configuration adds to the task's requests, such as a switch for thinking.
+fn with_provider_settings(key: Digest, lookup: &MemoLookup, ports: &AgentPorts) -> Digest {
+    let members = ports.roles.bundle().with_delegates(lookup.node.roles());
+    let roles = members.into_iter().filter_map(|name| ports.roles.get(name));
+    let models = lookup.spec.models(roles.map(|role| &role.spec));
+    let fields = models
+        .into_iter()
+        .filter_map(|model| ports.models.provider(model).ok()?.added_fields(model));
+    fields.fold(key, |key, fields| Digest::of(format!("{key}{fields}").as_bytes()))
 }
 
 async fn compute_memo_key(lookup: &MemoLookup, ports: &AgentPorts) -> Option<Digest> {

@@ -199,13 +199,14 @@ const KEY_SUBJECTS: [&str; 7] = [
 ];
 
 /// Words that describe a problem with an account or a key.
-const PROBLEM_WORDS: [&str; 21] = [
+const PROBLEM_WORDS: [&str; 22] = [
     "flagged",
     "banned",
     "restricted",
     "invalid",
     "incorrect",
     "not valid",
+    "pass a valid",
     "not active",
     "inactive",
     "not supported",

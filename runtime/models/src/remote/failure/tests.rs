@@ -283,6 +283,7 @@ fn account_errors_are_recognized_in_bad_requests() {
                 json!([{"error": {"code": 400, "message": "m", "status": "INVALID_ARGUMENT", "details": reason}}]),
             ),
             (400, invalid("API key not valid. Please pass a valid API key.")),
+            (400, invalid("Please pass a valid API key")),
             (
                 400,
                 invalid("The security token included in the request is expired"),
