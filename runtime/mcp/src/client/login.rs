@@ -131,9 +131,10 @@ impl PendingLogin {
             request.client_id = Some(client.client_id);
             request.client_secret = client.client_secret;
         }
-        let session = AuthorizationSession::new(manager, request)
+        let mut session = AuthorizationSession::new(manager, request)
             .await
             .map_err(|(_, error)| error)?;
+        request_offline_access(&mut session.auth_url);
         Ok(Self {
             authorizer,
             name: name.to_owned(),
@@ -238,6 +239,18 @@ impl Authorizer {
     }
 }
 
+/// Adds the parameters without which Google issues no refresh token. Other servers' URLs are left unchanged.
+fn request_offline_access(address: &mut String) {
+    if !Url::parse(address).is_ok_and(|url| url.host_str() == Some("accounts.google.com")) {
+        return;
+    }
+    for (name, value) in [("access_type", "offline"), ("prompt", "consent")] {
+        if query_parameter(address, name).is_none() {
+            address.extend(["&", name, "=", value]);
+        }
+    }
+}
+
 fn query_parameter(address: &str, name: &str) -> Option<String> {
     Some(
         Url::parse(address)
@@ -247,4 +260,30 @@ fn query_parameter(address: &str, name: &str) -> Option<String> {
             .1
             .into_owned(),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    //! Tests of the authorization URL.
+
+    use super::request_offline_access;
+
+    #[test]
+    fn only_google_is_asked_for_offline_access() {
+        for (original, added) in [
+            (
+                "https://accounts.google.com/o/oauth2/v2/auth?state=s",
+                "&access_type=offline&prompt=consent",
+            ),
+            (
+                "https://accounts.google.com/o/oauth2/v2/auth?prompt=none",
+                "&access_type=offline",
+            ),
+            ("https://login.example/authorize?state=s", ""),
+        ] {
+            let mut address = original.to_owned();
+            request_offline_access(&mut address);
+            assert_eq!(address, format!("{original}{added}"));
+        }
+    }
 }
