@@ -82,8 +82,12 @@ impl Catalog {
             ..ModelFacts::default()
         };
         let now = now.to_string();
+        let alias = litellm_name(model);
+        let aliases = alias
+            .iter()
+            .flat_map(|alias| [alias.as_str(), strip_snapshot_date(alias)]);
         // If both tables list the model, use the one whose price is more recent.
-        let listed = names.iter().find_map(|name| {
+        let listed = names.into_iter().chain(aliases).find_map(|name| {
             let found = sources
                 .tables()
                 .filter_map(|(table, source)| Some((table.find(name, &now)?, source)));
@@ -136,6 +140,22 @@ impl CatalogSources {
     fn tables(&self) -> impl Iterator<Item = (&PriceTable, &'static str)> {
         let imported = self.imported.as_ref().map(|table| (table, "the imported table"));
         std::iter::once((PriceTable::built_in(), "the built-in table")).chain(imported)
+    }
+}
+
+/// Returns the name under which `LiteLLM` lists a model of Vertex AI or of Bedrock's Mantle endpoint.
+fn litellm_name(model: &ModelName) -> Option<String> {
+    let name = model.name();
+    match model.provider() {
+        "vertex" | "vertex_ai" => {
+            // Only Gemini is listed without its publisher.
+            let gemini = name
+                .strip_prefix("google/")
+                .filter(|name| name.starts_with("gemini"));
+            Some(format!("vertex_ai/{}", gemini.unwrap_or(name)))
+        }
+        "bedrock" => Some(format!("bedrock_mantle/{name}")),
+        _ => None,
     }
 }
 

@@ -29,6 +29,12 @@ impl PriceTable {
             let Some((provider, entry)) = fields["litellm_provider"].as_str().zip(parse_entry(fields)) else {
                 continue;
             };
+            // Vertex's models are filed by family, as in `vertex_ai-anthropic_models`.
+            let provider = if provider.starts_with("vertex_ai-") {
+                "vertex_ai"
+            } else {
+                provider
+            };
             // For a hosted model, zero usually means that the price is unknown.
             let is_free = matches!(provider, "ollama" | "lemonade") || key.ends_with("free");
             if entry.price.usd_per_million_out == Usd(0) && !is_free {

@@ -128,6 +128,34 @@ fn an_import_keeps_priced_language_models_and_prefers_full_names() {
 }
 
 #[test]
+fn imported_prices_apply_to_vertex_and_bedrock() {
+    let of = |provider: &str| listed(json!({ "litellm_provider": provider }));
+    let table = import(&json!({
+        "vertex_ai/claude-x": of("vertex_ai-anthropic_models"),
+        "gemini-x": of("vertex_ai-language-models"),
+        "vertex_ai/google/gemma-x": of("vertex_ai"),
+        "bedrock_mantle/anthropic.claude-x": of("bedrock_mantle"),
+    }));
+    let catalog = Catalog::default();
+    catalog.set_imported_table(table.ok());
+    for (name, is_priced) in [
+        ("vertex/claude-x", true),
+        ("vertex/claude-x@20260101", true),
+        ("vertex_ai/claude-x", true),
+        ("vertex/google/gemini-x", true),
+        ("vertex/google/gemma-x", true),
+        ("bedrock/anthropic.claude-x", true),
+        ("bedrock_mantle/anthropic.claude-x", true),
+        ("bedrock/claude-x", false),
+        ("gemini/gemini-helium", true),
+        ("gemini/gemini-4-argon", true),
+    ] {
+        let price = catalog.price(&name.parse().expect("a name"));
+        assert_eq!(price.is_some(), is_priced, "{name}");
+    }
+}
+
+#[test]
 fn unusable_tables_are_rejected() {
     assert!(matches!(import(&json!({"m": {}})), Err(TableError::Empty)));
     assert!(matches!(import(&json!([])), Err(TableError::Json(_))));
