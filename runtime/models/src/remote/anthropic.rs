@@ -321,6 +321,13 @@ impl EventAssembler for AnthropicStream {
         };
         self.parts.has_event = true;
         match data["type"].as_str().unwrap_or(event.name.as_str()) {
+            // In programmatic tool calling, this event holds the whole message.
+            "message_start"
+                if data["message"]["stop_reason"].is_string()
+                    && data["message"]["content"][0].is_object() =>
+            {
+                self.handle_whole_message(&data["message"], on_text)?;
+            }
             "message_start" => self.handle_message_start(&data["message"]),
             "message" => {
                 self.handle_whole_message(&data, on_text)?;

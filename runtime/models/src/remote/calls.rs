@@ -122,6 +122,12 @@ impl ToolCallAssembler {
     }
 }
 
+/// Whether `part` is an object with a value that is not empty. Some servers send unused parts of a call with empty strings.
+pub(crate) fn has_content(part: &Value) -> bool {
+    part.as_object()
+        .is_some_and(|fields| fields.values().any(|value| !value.is_null() && value != ""))
+}
+
 impl ToolCallFragment<'_> {
     /// Whether the fragment identifies its call by index or ID.
     const fn is_addressed(&self) -> bool {
@@ -180,7 +186,7 @@ impl PartialToolCall {
             self.append_name(name);
         }
         if let Some(whole) = fragment.raw {
-            self.is_custom |= whole["custom"].is_object();
+            self.is_custom |= has_content(&whole["custom"]);
             provider_state::merge_fields(whole, &provider_state::CALL_FIELDS, &mut self.state);
         }
         match fragment.args {

@@ -3,6 +3,9 @@
 //! Usage is requested with `stream_options` and read from any event that has it. A response is complete once it has a
 //! finish reason. `data: [DONE]` is not enough: some gateways send it after losing their upstream, and some never send
 //! it. Non-streamed responses are also accepted, because some servers never stream.
+//!
+//! Snowflake Cortex gives no finish reason for Claude. Such a response is complete if it has an output token count and
+//! either was not streamed, or ends with that count in an event without choices, followed by `data: [DONE]`.
 
 use anthill_contracts::job::attachment::PDF_PREFIX;
 use anthill_contracts::ports::model::{Message, StopReason, ToolChoice};
@@ -10,7 +13,7 @@ use anthill_contracts::ports::tool::{ToolCall, ToolSpec};
 use serde_json::{Map, Value, json};
 
 use super::body_context::BodyContext;
-use super::calls::ToolCallFragment;
+use super::calls::{ToolCallFragment, has_content};
 use super::failure::{AttemptFailure, ProviderErrorBody, truncate_detail};
 use super::protocol::{
     AssembledResponse, EventAssembler, PartialResponse, StreamProgress, args_object, data_url,
@@ -128,6 +131,10 @@ fn tool_definition(tool: &ToolSpec) -> Value {
 pub(crate) struct ChatCompletionsStream {
     parts: PartialResponse,
     finish: Option<String>,
+    /// Whether the latest event counted the output, and had no partial choice.
+    has_closing_usage: bool,
+    /// Whether the end marker or a whole message has arrived.
+    has_ended: bool,
     state: Map<String, Value>,
 }
 
@@ -186,12 +193,12 @@ impl ChatCompletionsStream {
                 raw: Some(call),
                 ..function_fragment(
                     call.get("custom")
-                        .filter(|custom| custom.is_object())
+                        .filter(|custom| has_content(custom))
                         .unwrap_or(&call["function"]),
                 )
             })?;
         }
-        if message["function_call"].is_object() {
+        if has_content(&message["function_call"]) {
             self.parts
                 .calls
                 .push(function_fragment(&message["function_call"]))?;
@@ -201,6 +208,9 @@ impl ChatCompletionsStream {
 
     fn stop_reason(&self) -> Result<StopReason, AttemptFailure> {
         let Some(finish) = &self.finish else {
+            if self.has_closing_usage && self.has_ended {
+                return Ok(self.parts.normal_stop_reason());
+            }
             return Err(self.parts.truncation_failure());
         };
         match abnormal_finish(finish) {
@@ -284,14 +294,20 @@ impl EventAssembler for ChatCompletionsStream {
         on_text: &mut (dyn FnMut(&str) + Send),
     ) -> Result<StreamProgress, AttemptFailure> {
         if event.data.trim().eq_ignore_ascii_case(DONE) {
+            self.has_ended = true;
             return Ok(StreamProgress::Ended);
         }
         let Some(data) = self.parts.parse_event(event)? else {
             return Ok(StreamProgress::More);
         };
         self.parts.record_identity(&data);
-        self.parts.tally.merge(ReportedUsage::from_openai(&data["usage"]));
+        let usage = ReportedUsage::from_openai(&data["usage"]);
+        self.parts.tally.merge(usage);
+        self.has_closing_usage = usage.tokens_out.is_some_and(|tokens| tokens > 0);
         if let Some(choice) = data.pointer("/choices/0") {
+            self.has_ended =
+                choice["message"].is_object() && choice["delta"].is_null() && !self.parts.has_event;
+            self.has_closing_usage &= self.has_ended;
             self.handle_choice(choice, on_text)?;
         }
         self.parts.has_event = true;
@@ -309,6 +325,7 @@ impl EventAssembler for ChatCompletionsStream {
     fn finish(self: Box<Self>) -> Result<AssembledResponse, AttemptFailure> {
         let stop = self.stop_reason()?;
         let mut answer = self.parts.into_response(stop);
+        answer.is_stop_inferred = self.finish.is_none();
         let of_calls: Vec<_> = answer.calls.iter().map(|call| &call.state).collect();
         answer.state = provider_state::chat_state(&self.state, &of_calls);
         Ok(answer)

@@ -173,6 +173,7 @@ impl PartialResponse {
             calls,
             call_offsets: Vec::new(),
             stop,
+            is_stop_inferred: false,
             tally: self.tally,
             model: self.model,
             id: self.id,
@@ -199,6 +200,8 @@ pub(crate) struct AssembledResponse {
     /// The length of the text before each call. Only the Responses protocol sets this.
     pub(crate) call_offsets: Vec<usize>,
     pub(crate) stop: StopReason,
+    /// Whether the provider gave no reason, so that `stop` is derived from the content.
+    pub(crate) is_stop_inferred: bool,
     /// The size of the reasoning that arrived separately from the text.
     pub(crate) thought_bytes: u64,
     pub(crate) tally: ReportedUsage,

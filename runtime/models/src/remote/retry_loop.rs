@@ -468,9 +468,9 @@ impl<'a> RequestRetryLoop<'a> {
         let unpriced = is_unpriced.then(|| ModelWarning::Unpriced { model: model.clone() });
         // llama.cpp reports a truncated response as completed, so compare the token count with the limit.
         let is_at_limit = response.tally.tokens_out == Some(prepared_request.limit.into());
-        let is_cut = prepared_request.kind == ProviderKind::Responses
-            && response.stop == StopReason::End
-            && is_at_limit;
+        let is_completed =
+            prepared_request.kind == ProviderKind::Responses && response.stop == StopReason::End;
+        let is_cut = is_at_limit && (is_completed || response.is_stop_inferred);
         ModelReply {
             stop: if is_cut { StopReason::Length } else { response.stop },
             model: response.model.unwrap_or(billed.model),

@@ -11,8 +11,9 @@
 use super::{FailureKind, ProviderErrorBody};
 
 /// Codes of a content filter. All codes are compared in lowercase, using only letters and digits.
-const FILTER_CODES: [&str; 9] = [
+const FILTER_CODES: [&str; 10] = [
     "biopolicy",
+    "misalignmentpolicy",
     "contentfilter",
     "contentpolicy",
     "responsibleai",
@@ -106,6 +107,20 @@ const MODEL_WORDS: [&str; 5] = [
     "unknown model",
     "no such model",
     "model not found",
+];
+
+/// Codes of a request that would be rejected again, for errors within a stream, which have no status.
+const REQUEST_CODES: [&str; 10] = [
+    "invalidrequest",
+    "invalidprompt",
+    "dataresidency",
+    "invalidimage",
+    "invalidbase64",
+    "imageparse",
+    "imagetoosmall",
+    "imagefile",
+    "unsupportedimage",
+    "downloadimage",
 ];
 
 /// Codes of a rejected key.
@@ -305,12 +320,7 @@ fn classify_status(status: Option<u16>, code: &str) -> FailureKind {
         Some(300..=399 | 404 | 405 | 407 | 410 | 421 | 426 | 501 | 505) => FailureKind::WrongEndpoint,
         Some(408 | 409 | 425 | 429 | 500..=599) => FailureKind::Transient,
         Some(_) => FailureKind::Refused,
-        None if ["invalidrequest", "invalidprompt", "invalidimage"]
-            .iter()
-            .any(|name| code.contains(name)) =>
-        {
-            FailureKind::Refused
-        }
+        None if REQUEST_CODES.iter().any(|name| code.contains(name)) => FailureKind::Refused,
         None => FailureKind::Transient,
     }
 }

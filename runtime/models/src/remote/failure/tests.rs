@@ -499,3 +499,23 @@ fn an_error_at_the_top_level_of_an_event_is_found() {
         assert_eq!(failure.map(|failure| failure.kind), Some(kind), "{event}");
     }
 }
+
+#[test]
+fn final_codes_within_a_stream_are_not_retried() {
+    for (code, kind) in [
+        ("misalignment_policy_violation", Filtered),
+        ("data_residency_mismatch", Refused),
+        ("invalid_base64_image", Refused),
+        ("image_parse_error", Refused),
+        ("image_too_small", Refused),
+        ("empty_image_file", Refused),
+        ("image_file_not_found", Refused),
+        ("unsupported_image_media_type", Refused),
+        ("failed_to_download_image", Refused),
+        ("server_error", Transient),
+        ("vector_store_timeout", Transient),
+    ] {
+        let failure = within(&json!({"error": {"code": code, "message": "m"}}));
+        assert_eq!(failure.kind, kind, "{code}");
+    }
+}

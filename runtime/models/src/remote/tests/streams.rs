@@ -405,3 +405,55 @@ async fn trailing_zero_usage_does_not_reset_counts() {
         assert_eq!(reply.counted, TokenCountSource::Provider);
     }
 }
+
+#[tokio::test]
+async fn closing_usage_replaces_a_missing_finish_reason() {
+    let text = json!({"choices": [{"delta": {"content": "x"}, "finish_reason": ""}]});
+    let usage =
+        |tokens: u64| json!({"choices": [], "usage": {"prompt_tokens": 4, "completion_tokens": tokens}});
+    let mut running = usage(2);
+    running["choices"] = text["choices"].clone();
+    let done = json!("[DONE]");
+    for (events, stop) in [
+        (vec![&text, &usage(2), &done], Some(StopReason::End)),
+        (vec![&text, &usage(100), &done], Some(StopReason::Length)),
+        (vec![&text, &usage(2)], None),
+        (vec![&text, &usage(0), &done], None),
+        (vec![&usage(2), &text, &done], None),
+        (vec![&running, &done], None),
+    ] {
+        let events: Vec<Value> = events.into_iter().cloned().collect();
+        let peer = peer([stream(&events)]);
+        let mut no_retry = config(Openai, &peer.url());
+        no_retry.retries_max = 0;
+        let (reply, _) = ask(&remote(no_retry), request("Hi")).await;
+        assert_eq!(reply.ok().map(|reply| reply.stop), stop, "{events:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_whole_message_in_the_first_event_is_complete() {
+    let chat = json!({"choices": [{"finish_reason": "", "message": {
+        "function_call": {"name": "", "arguments": ""},
+        "tool_calls": [{"id": "a", "type": "function", "custom": {"name": "", "input": ""},
+            "function": {"name": "search", "arguments": r#"{"query":"x"}"#}}],
+    }}], "usage": {"prompt_tokens": 4, "completion_tokens": 2}});
+    let start = json!({"type": "message_start", "message": {
+        "content": [{"type": "tool_use", "id": "a", "name": "search", "input": {"query": "x"}}],
+        "stop_reason": "tool_use", "usage": {"input_tokens": 4, "output_tokens": 2},
+    }});
+    let peer = peer([stream(&[chat]), stream(&[start, json!({"type": "message_stop"})])]);
+    let mut asked = request("Hi");
+    asked.tools = vec![search_tool()];
+    for kind in [Openai, Anthropic] {
+        let (reply, _) = ask(&remote(config(kind, &peer.url())), asked.clone()).await;
+        let reply = reply.expect("a whole answer");
+        let call = ToolCall {
+            call: "a".to_owned(),
+            tool: "search".to_owned(),
+            args: json!({"query": "x"}),
+        };
+        assert_eq!(reply.tool_calls, [call]);
+        assert_eq!((reply.stop, reply.usage.tokens_out), (StopReason::ToolCalls, 2));
+    }
+}
