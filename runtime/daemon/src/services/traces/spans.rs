@@ -443,11 +443,25 @@ impl JobSpans {
         Some(self.with_outcome(span, attributes, outcome))
     }
 
+    /// Returns the id that the turns of a conversation share, or else the job's id. A conversation's key may name its
+    /// user and is unique only within a tenant, so the id is a digest of the tenant and the key.
+    fn conversation_id(&self) -> String {
+        let digest = self.job.spec.as_ref().and_then(|spec| {
+            let key = &spec.conversation.as_ref()?.key;
+            Some(Digest::of_parts([
+                spec.tenant.as_str().as_bytes(),
+                key.as_bytes(),
+            ]))
+        });
+        digest.map_or_else(|| self.job.job_id.to_string(), |digest| digest.to_string())
+    }
+
     /// Finishes the job's span.
     fn finish_job(&mut self, outcome: SpanOutcome<'_>, at: Timestamp) -> FinishedSpan {
         let mut attributes = vec![
             string_attribute(OPERATION, "invoke_workflow"),
-            string_attribute("gen_ai.conversation.id", self.job.job_id.to_string()),
+            string_attribute("gen_ai.conversation.id", self.conversation_id()),
+            string_attribute("anthill.job.id", self.job.job_id.to_string()),
             int_attribute("anthill.tasks", self.job.tasks.len() as u64),
         ];
         let mut name = "invoke_workflow".to_owned();
@@ -513,10 +527,12 @@ const TOTAL_TOKENS: [&str; 2] = ["anthill.total.input_tokens", "anthill.total.ou
 
 /// Returns the attribute that names a provider, using the semantic conventions' name if that differs.
 fn provider_name(provider: &str) -> KeyValue {
-    let name = if provider == "gemini" {
-        "gcp.gemini"
-    } else {
-        provider
+    let name = match provider {
+        "azure" => "azure.ai.openai",
+        "bedrock" | "bedrock_mantle" => "aws.bedrock",
+        "gemini" => "gcp.gemini",
+        "vertex" | "vertex_ai" => "gcp.vertex_ai",
+        other => other,
     };
     string_attribute("gen_ai.provider.name", name)
 }

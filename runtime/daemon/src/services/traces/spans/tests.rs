@@ -350,3 +350,36 @@ fn content_is_exported_only_if_enabled() {
         assert!(told.contains("contract_violation"), "{told}");
     }
 }
+
+#[test]
+fn turns_of_a_conversation_share_an_id_that_hides_its_key() {
+    let id_of = |job: u64, tenant: &str, key: Option<&str>| {
+        let conversation = key.map(|key| json!({ "key": key }));
+        let spec = json!({ "name": "chat", "tenant": tenant, "conversation": conversation });
+        let spec = Arc::new(serde_json::from_value::<JobSpec>(spec).expect("a job"));
+        let mut spans = JobSpans::new(JobId::new(job, 1), false);
+        spans.apply(&[JobEvent::JobSubmitted { spec }], Timestamp(1));
+        spans.conversation_id()
+    };
+    let first = id_of(1, "shop", Some("help/zoe/1"));
+    assert_eq!(first, id_of(2, "shop", Some("help/zoe/1")));
+    assert_ne!(first, id_of(2, "shop", Some("help/zoe/2")));
+    assert_ne!(first, id_of(2, "bank", Some("help/zoe/1")));
+    assert!(!first.contains("zoe"), "{first}");
+    assert_eq!(id_of(1, "shop", None), job_id().to_string());
+}
+
+#[test]
+fn providers_have_the_names_of_the_conventions() {
+    for (provider, name) in [
+        ("azure", "azure.ai.openai"),
+        ("bedrock", "aws.bedrock"),
+        ("vertex", "gcp.vertex_ai"),
+        ("local", "local"),
+    ] {
+        assert_eq!(
+            provider_name(provider),
+            string_attribute("gen_ai.provider.name", name)
+        );
+    }
+}
