@@ -198,7 +198,7 @@ export interface ChatTokenOptions {
   /** The only chat that it opens. */
   chat?: string;
   seconds?: number;
-  /** The page's major version of the AI SDK. Default: 7. */
+  /** The page's major version of the AI SDK; use 6 for any version before 7.0.70. Default: 7. */
   aiSdk?: number;
 }
 
