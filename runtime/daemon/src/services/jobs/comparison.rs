@@ -13,6 +13,7 @@ use summary::{ComparisonSummary, ComparisonSummaryBuilder};
 use super::tenant_scope::{TenantScope, VisibleJob};
 
 mod summary;
+mod tables;
 
 /// Number of frames in one read.
 const PAGE_FRAMES: usize = 512;
@@ -26,10 +27,11 @@ pub(super) async fn compare(scope: &TenantScope, [from, to]: [JobId; 2]) -> Resu
         let message = "cannot compare jobs that belong to different tenants";
         return Err(UserError::new(&codes::REQUEST_INVALID, message));
     }
-    let sheets = [
+    let mut sheets = [
         summarize(scope, &jobs[0]).await?,
         summarize(scope, &jobs[1]).await?,
     ];
+    tables::compare(scope, [from, to], &mut sheets).await?;
     Ok(summary::compare(jobs, &sheets))
 }
 

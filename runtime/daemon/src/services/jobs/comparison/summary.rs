@@ -97,9 +97,13 @@ impl ComparisonSummaryBuilder {
         }
     }
 
-    /// Returns the hash of the documents that tasks were given. If agents found the documents through tools
-    /// instead, returns the inputs' names.
+    /// Returns the hash of the job's table, or of the documents that tasks were given. If agents found the documents
+    /// through tools instead, returns the inputs' names.
     fn describe_inputs(&self) -> String {
+        if let Some(table) = self.state.table() {
+            let batches = table.batches.iter().map(|(body, _)| body.as_bytes().as_slice());
+            return format!("table {}", Digest::of_parts(batches));
+        }
         let documents = self
             .state
             .tasks
