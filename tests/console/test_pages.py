@@ -441,7 +441,7 @@ def test_a_table_is_submitted_shown_as_text_and_downloaded(daemon, page):
     button(page, "Submit job").click()
     page.get_by_role("link", name="Open the result").click()
     expect(page.locator("td")).to_have_text(
-        ["row 1", "007", "<b>Hi</b>", "calm", "succeeded", ""]
+        ["row 1", "succeeded Edit", "calm", "<b>Hi</b>", "007"]
     )
     with page.expect_download() as download:
         page.get_by_role("link", name="Download").click()

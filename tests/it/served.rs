@@ -5,6 +5,7 @@ mod backup;
 pub(crate) mod budgets;
 mod bundles;
 pub(crate) mod commands;
+mod console_rows;
 mod conventions;
 mod degradation;
 mod error_redaction;

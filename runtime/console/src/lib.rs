@@ -13,6 +13,7 @@
 mod actions;
 mod api;
 mod assets;
+mod corrections;
 mod layout;
 mod live;
 mod markdown;

@@ -22,7 +22,7 @@ use crate::site::{
     Console, ConsoleSettings, FormFields, SiteContext, base_path, invalid_request, url_with_query,
 };
 use crate::visit::Visit;
-use crate::{actions, assets, live, oidc, pages, sign_in, upload, widgets};
+use crate::{actions, assets, corrections, live, oidc, pages, sign_in, upload, widgets};
 
 const HEADERS: [(&str, &str); 5] = [
     (
@@ -237,6 +237,10 @@ async fn respond_signed_in(
                     &actions::fork(&visit.api, job_id, &form).await?,
                     "The fork was started.",
                 ));
+            }
+            if let ["jobs", job_id, "correct"] = path {
+                let (page, notice) = corrections::record(&visit.api, job_id, &form).await?;
+                return Ok(site.redirect(&page, &notice));
             }
             let notice = actions::perform(&visit.api, path, &form)
                 .await?

@@ -82,7 +82,7 @@ pub(crate) fn stats(figures: &[(&str, Markup)]) -> Markup {
 
 pub(crate) fn badge(state: &str) -> Markup {
     let tone = match state {
-        "succeeded" | "active" | "up" | "here" | "accepted" | "ok" | "completed" => "good",
+        "succeeded" | "active" | "up" | "here" | "accepted" | "ok" | "completed" | "corrected" => "good",
         "failed" | "quarantined" | "down" | "revoked" | "rejected" | "failing" | "rolled_back"
         | "aborted" => "bad",
         "paused" | "restarting" | "waiting" | "probation" | "draft" | "draining" | "unknown"

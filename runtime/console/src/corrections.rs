@@ -1,0 +1,170 @@
+//! Corrections of a table's answers, recorded as `anthill job correct` records them.
+//!
+//! A verdict replaces the earlier one, and the API cannot read it back. So one form has all fields of a row, and the
+//! query parameter `saved` carries the recorded changes to the next form.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::rows::{BatchResults, RowResult};
+use anthill_contracts::job::task::TaskStatus;
+use maud::{Markup, html};
+use serde_json::{Value, json};
+
+use crate::api::Api;
+use crate::site::{FormFields, invalid_request, url_with_query};
+use crate::visit::Visit;
+use crate::widgets::{badge, select};
+
+/// The position of a row, written as `BATCH-INDEX`.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct RowPosition {
+    pub(crate) batch: usize,
+    pub(crate) index: usize,
+}
+
+impl RowPosition {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let (batch, index) = text.split_once('-')?;
+        Some(Self {
+            batch: batch.parse().ok()?,
+            index: index.parse().ok()?,
+        })
+    }
+
+    pub(crate) async fn read_batch(self, api: &Api, job_id: &str) -> Result<BatchResults, UserError> {
+        api.get(
+            &format!("jobs/{job_id}/rows"),
+            &[("batch", &self.batch.to_string())],
+        )
+        .await
+    }
+}
+
+impl fmt::Display for RowPosition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.batch, self.index)
+    }
+}
+
+/// Returns a value that shows a field's type: the row's own, or another row's if it has none.
+fn sample(batch: &BatchResults, row: &RowResult, field: usize) -> Value {
+    let mut values = [row]
+        .into_iter()
+        .chain(&batch.rows)
+        .map(|row| row.output[field].value());
+    values.find(|value| !value.is_null()).unwrap_or_default()
+}
+
+/// Returns the allowed values of a field, or nothing if they are not listed.
+fn choices<'a>(batch: &'a BatchResults, row: &RowResult, field: usize) -> Vec<&'a str> {
+    let listed = &batch.layout.fields[field].choices;
+    if listed.is_empty() && sample(batch, row, field).is_boolean() {
+        return vec!["true", "false"];
+    }
+    listed.iter().map(String::as_str).collect()
+}
+
+/// Renders the form for the row that the query names.
+pub(crate) fn form(visit: &Visit, job_id: JobId, batch: &BatchResults, row: &RowResult) -> Markup {
+    let saved = FormFields::parse(visit.query.get("saved").as_bytes());
+    let fields = html! {
+        input type="hidden" name="row" value=(visit.query.get("row"));
+        @for (index, (field, cell)) in batch.layout.fields.iter().zip(&row.output).enumerate() {
+            @let name = format!("field{index}");
+            @let value = saved.0.get(&name).map_or(cell.text(), String::as_str);
+            @let choices = choices(batch, row, index);
+            @if !choices.is_empty() {
+                @let unlisted = Some(cell.text()).filter(|text| !choices.contains(text));
+                (select(field.name(), &name, value, unlisted.into_iter().chain(choices).map(|choice| (choice, choice))))
+            } @else if sample(batch, row, index).is_number() {
+                label { (field.name()) input type="number" step="any" name=(name) value=(value); }
+            } @else {
+                label { (field.name()) textarea name=(name) rows="2" { (value) } }
+            }
+        }
+        p.muted { "Replaces any earlier correction of this row, so set every field that is wrong. This job's table keeps the agent's answer." }
+        div.answers {
+            button.primary { "Save the correction" }
+            a.button href={ (visit.link_with_query(&visit.path, &[("row", ""), ("saved", "")])) "#" (visit.query.get("row")) } { "Close" }
+            @if !saved.0.is_empty() { (badge("corrected")) }
+        }
+    };
+    visit.form(&format!("jobs/{job_id}/correct"), fields)
+}
+
+/// Records the fields that a form has changed. Returns the page to show next, and its notice.
+pub(crate) async fn record(
+    api: &Api,
+    job_id: &str,
+    form: &FormFields,
+) -> Result<(String, String), UserError> {
+    let no_row = || invalid_request("the table has no such row with a task: reload the page");
+    let position = RowPosition::parse(form.get("row")).ok_or_else(no_row)?;
+    let batch = position.read_batch(api, job_id).await?;
+    let row = batch.rows.get(position.index).ok_or_else(no_row)?;
+    let (task_job, task_id) = row.task.ok_or_else(no_row)?;
+    let mut changes = Vec::new();
+    let mut saved = BTreeMap::new();
+    for (index, (field, before)) in batch.layout.fields.iter().zip(&row.output).enumerate() {
+        let name = format!("field{index}");
+        let text = form.get(&name).replace("\r\n", "\n");
+        if form.0.contains_key(&name) && !text.split_whitespace().eq(before.text().split_whitespace()) {
+            check(&batch, row, index, &text)?;
+            changes.push(format!("{} = {}", field.name(), json!(text)));
+            saved.insert(name, text);
+        }
+    }
+    if changes.is_empty() {
+        return Err(invalid_request(
+            "every field has the agent's answer: change at least one",
+        ));
+    }
+    let answer = changes.join(", ");
+    let verdict = json!({ "task_id": task_id, "rating": "bad", "answer": answer });
+    let response = api.post(&format!("jobs/{task_job}/verdict"), &verdict).await?;
+    let effect = if response["lessons"][0]["revoked"] == true {
+        "Its lesson was revoked or quarantined, so the row will run again."
+    } else if row.status == TaskStatus::Succeeded {
+        "The next run keeps it if it fits the role's contract."
+    } else {
+        "The row had failed, so it will run again with this as a lesson."
+    };
+    let replaced = if response["withdrawn"][0].is_string() {
+        " It replaces the row's earlier correction: all other fields have the agent's answer."
+    } else {
+        ""
+    };
+    let (path, query) = form.get("back").split_once('?').unwrap_or_default();
+    let mut query = FormFields::parse(query.as_bytes()).0;
+    query.insert(
+        "saved".to_owned(),
+        serde_urlencoded::to_string(saved).unwrap_or_default(),
+    );
+    let query: Vec<_> = query
+        .iter()
+        .map(|(name, value)| (name.as_str(), value.as_str()))
+        .collect();
+    Ok((
+        format!("{}#correction", url_with_query(path, &query)),
+        format!("Recorded {answer}. {effect}{replaced}"),
+    ))
+}
+
+/// Fails if `text` is not of a field's type.
+fn check(batch: &BatchResults, row: &RowResult, field: usize, text: &str) -> Result<(), UserError> {
+    let choices = choices(batch, row, field);
+    let parsed: Value = serde_json::from_str(text).unwrap_or_default();
+    let expected = match sample(batch, row, field) {
+        _ if choices.contains(&text) => return Ok(()),
+        _ if !choices.is_empty() => format!("one of {:.400}", choices.join(", ")),
+        Value::Number(_) if !parsed.is_number() => "a number, such as 12 or 0.5".to_owned(),
+        Value::Array(_) if !parsed.is_array() => "a JSON list".to_owned(),
+        Value::Object(_) if !parsed.is_object() => "a JSON object".to_owned(),
+        _ => return Ok(()),
+    };
+    let name = batch.layout.fields[field].name();
+    Err(invalid_request(format!("invalid `{name}`: expected {expected}")))
+}
