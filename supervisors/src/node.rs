@@ -353,7 +353,8 @@ impl Node {
             self.with_fitting_chunks(spec, &roles)
         };
         let sources = self.open_inputs(&spec, InputCheck::Required).await?;
-        let (spec, table) = Box::pin(self.load_table(Some(job_id), spec, &roles)).await?;
+        let (spec, mut table) = Box::pin(self.load_table(Some(job_id), spec, &roles)).await?;
+        let table_read = Box::pin(self.table_event(&mut table, &provenance, version)).await?;
         let (spec, copy) = if is_fork {
             (spec, Vec::new())
         } else {
@@ -377,9 +378,9 @@ impl Node {
             choice: Box::new(choice),
         });
         let initial_events = origin.into_iter().chain(choices).chain(version.to_event());
-        let initial_events: Vec<JobEvent> = initial_events.collect();
+        let initial_events: Vec<JobEvent> = initial_events.chain(table_read).collect();
         let files = spec.bundle.as_ref().map_or_else(Vec::new, |_| bundle.blobs());
-        let blobs = [files, copy, table].concat();
+        let blobs = [files, copy, table.blobs].concat();
         if start == JobStart::Later {
             let events = [vec![JobEvent::JobSubmitted { spec }], initial_events].concat();
             Box::pin(offline_jobs::submit(&self.arguments, job_id, events, blobs)).await?;

@@ -16,14 +16,23 @@ use anthill_contracts::job::spec::{InputSpec, JobSpec};
 use anthill_contracts::job::table::{
     BatchBuilder, TableCell, TableHeader, TableRequest, TableRow, invalid_table,
 };
+use anthill_contracts::job::table_source::{LoadedTable, SKIP_ROWS_LABEL, TableSource};
 use anthill_contracts::job::wait::is_lead_tool;
 use anthill_contracts::ports::policy::Rules;
 use anthill_contracts::ports::sources::{DocumentListing, SourceError, SourcesRef};
 use anthill_contracts::ports::tool::ToolRun;
+use anthill_text::humanize::count_with_noun;
 use serde_json::Value;
 
 /// Maximum total size of the cells shown to agents in a job without child jobs, which journals them all in one frame.
 const LOCAL_BYTES_MAX: u64 = 32 * 1024 * 1024;
+
+/// The parts of a loaded table that are not in the job's spec.
+#[derive(Debug, Default)]
+pub struct TableFiles {
+    pub blobs: Vec<Blob>,
+    pub source: Option<TableSource>,
+}
 
 /// Loads jobs' tables. Performs blocking I/O.
 pub struct TableLoader<'a> {
@@ -37,22 +46,22 @@ pub struct TableLoader<'a> {
 }
 
 impl TableLoader<'_> {
-    /// Loads the table into a spec that already has its row plan, and returns the blobs to store. A fork reuses its
-    /// parent's blobs.
-    pub fn load(&self, spec: &mut JobSpec) -> Result<Vec<Blob>, UserError> {
+    /// Loads the table into a spec that already has its row plan, and returns what else to store. A fork reuses its
+    /// parent's table.
+    pub fn load(&self, spec: &mut JobSpec) -> Result<TableFiles, UserError> {
         let node = spec.plan.as_ref().and_then(|plan| plan.nodes.first());
         let role = node.and_then(|node| self.roles.get(node.role.as_ref()?));
         let (Some(rows), Some(node), Some(role)) = (&spec.rows, node, role) else {
-            return Ok(Vec::new());
+            return Ok(TableFiles::default());
         };
         self.check_key(rows, role)?;
-        let (mut table, bodies) = match rows.table.as_deref() {
+        let (mut table, files) = match rows.table.as_deref() {
             Some(table) => (
                 StoredTable {
                     layout: layout(table.layout.header.clone(), rows, role)?,
                     ..table.clone()
                 },
-                Vec::new(),
+                TableFiles::default(),
             ),
             None => self.read(spec, rows, role)?,
         };
@@ -79,7 +88,7 @@ impl TableLoader<'_> {
             table: Some(Arc::new(table)),
             ..RowsSpec::clone(rows)
         }));
-        Ok(bodies)
+        Ok(files)
     }
 
     fn read(
@@ -87,30 +96,28 @@ impl TableLoader<'_> {
         spec: &JobSpec,
         rows: &RowsSpec,
         role: &ReadyRole,
-    ) -> Result<(StoredTable, Vec<Blob>), UserError> {
+    ) -> Result<(StoredTable, TableFiles), UserError> {
         let inputs = vec![InputSpec::whole(rows.path.clone())];
-        let expected = expected_column(rows, &output_fields(role))?.map(|(_, column)| column.to_owned());
-        let request = TableRequest {
-            columns: role
-                .spec
-                .columns
-                .iter()
-                .chain(&rows.key)
-                .cloned()
-                .chain(expected)
-                .collect(),
-            sheet: rows.sheet.clone(),
-            header: rows.header.clone(),
-            encoding: rows.encoding.clone(),
-            shows_all: role.spec.columns.is_empty(),
-        };
-        let (header, batches) = (self.open)(&JobSpec {
+        let request = table_request(rows, role)?;
+        let filter = spec
+            .labels
+            .get(SKIP_ROWS_LABEL)
+            .map(|text| text.parse())
+            .transpose()?;
+        let LoadedTable {
+            header,
+            batches,
+            settings,
+            left_out,
+            workbook,
+            ..
+        } = (self.open)(&JobSpec {
             inputs,
             ..spec.clone()
         })?
-        .table(&request)?;
+        .load_table(&request, &filter.unwrap_or_default())?;
         if batches.rows == 0 {
-            return Err(invalid_table("the table has no rows"));
+            return Err(invalid_table("the table has no rows below its header: add some, or set `--header none` if that row is data"));
         }
         let mut table = StoredTable {
             layout: layout(header, rows, role)?,
@@ -125,15 +132,12 @@ impl TableLoader<'_> {
         if let Some(size) = rows.sample.filter(|size| *size < table.rows_in_file) {
             bodies = sample(&bodies, size, table.rows_in_file)?;
         }
+        let mut empty = 0;
         for body in &bodies {
             let rows = TableRow::all_in(body)?;
+            empty += rows.iter().filter(|row| is_empty(&table.layout, row)).count() as u64;
             if table.batches.is_empty() && !spec.uses_images() && role.is_model() {
-                let RowLayout { shown, header, .. } = &mut table.layout;
-                let has_images =
-                    |column: usize| rows.iter().any(|row| is_image_path(row.cell(column).text()));
-                header.warnings.extend(shown.iter().find(|(_, column)| has_images(*column)).map(|(name, _)| {
-                    format!("the column `{name}` names images, but the model sees only their names; {IMAGES_REMEDY}")
-                }));
+                warn_about_images(&mut table.layout, &rows);
             }
             table.batches.push((body.digest(), rows.len() as u64));
             for (name, column) in &table.layout.shown {
@@ -143,7 +147,28 @@ impl TableLoader<'_> {
                     .sum::<u64>();
             }
         }
-        Ok((table, bodies))
+        if empty == table.rows_in_file {
+            let names: Vec<&str> = table.layout.shown.iter().map(|(name, _)| name.as_str()).collect();
+            return Err(invalid_table(format!(
+                "`{:.200}` is empty in every row: name another column in the role, or set `--header`",
+                names.join("`, `")
+            )));
+        }
+        let mut source = TableSource::default();
+        source.description = describe(&table, &settings, &left_out, empty);
+        // A sample's rows are easier to review together than at their places in the workbook.
+        if let Some((file, placement)) = workbook.filter(|_| table.rows() == table.rows_in_file) {
+            let placement = Blob::new(serde_json::to_vec(&placement).map_err(invalid_table)?);
+            source.workbook = Some((file.digest(), placement.digest()));
+            bodies.extend([file, placement]);
+        }
+        Ok((
+            table,
+            TableFiles {
+                blobs: bodies,
+                source: Some(source),
+            },
+        ))
     }
 
     fn check_key(&self, rows: &RowsSpec, role: &ReadyRole) -> Result<(), UserError> {
@@ -186,6 +211,61 @@ impl TableLoader<'_> {
             .find(|name| needs_lead(name))
             .map(|name| format!("has the tool `{name}`"))
     }
+}
+
+fn table_request(rows: &RowsSpec, role: &ReadyRole) -> Result<TableRequest, UserError> {
+        let expected = expected_column(rows, &output_fields(role))?.map(|(_, column)| column.to_owned());
+        Ok(TableRequest {
+            columns: role
+                .spec
+                .columns
+                .iter()
+                .chain(&rows.key)
+                .cloned()
+                .chain(expected)
+                .collect(),
+            sheet: rows.sheet.clone(),
+            header: rows.header.clone(),
+            encoding: rows.encoding.clone(),
+            shows_all: role.spec.columns.is_empty(),
+        })
+}
+
+/// Whether all cells that the agent would get are empty.
+fn is_empty(layout: &RowLayout, row: &TableRow) -> bool {
+    layout.shown.iter().all(|(_, column)| row.cell(*column).text().trim().is_empty())
+}
+
+fn warn_about_images(layout: &mut RowLayout, rows: &[TableRow]) {
+    let RowLayout { shown, header, .. } = layout;
+    let has_images = |column: usize| rows.iter().any(|row| is_image_path(row.cell(column).text()));
+    header.warnings.extend(
+        shown
+            .iter()
+            .find(|(_, column)| has_images(*column))
+            .map(|(name, _)| {
+                format!(
+                    "the column `{name}` names images, but the model sees only their names; {IMAGES_REMEDY}"
+                )
+            }),
+    );
+}
+
+/// Describes how a table was read, so that the user can spot a wrong guess.
+fn describe(table: &StoredTable, settings: &[String], left_out: &[String], empty: u64) -> String {
+    let mut parts = vec![
+        [&[count_with_noun(table.rows_in_file, "row")], settings]
+            .concat()
+            .join(", "),
+    ];
+    parts.extend((!left_out.is_empty()).then(|| format!("left out {}", left_out.join(", "))));
+    parts.extend((empty > 0).then(|| {
+        format!(
+            "skips {} where the agent's cells are empty",
+            count_with_noun(empty, "row")
+        )
+    }));
+    parts.join("; ")
 }
 
 fn layout(header: TableHeader, rows: &RowsSpec, role: &ReadyRole) -> Result<RowLayout, UserError> {
@@ -317,11 +397,13 @@ fn check_keys(layout: &RowLayout, bodies: &[Blob]) -> Result<(), UserError> {
 /// Samples `size` of `all` rows. They are evenly spaced, because tables are often sorted.
 fn sample(bodies: &[Blob], size: u64, all: u64) -> Result<Vec<Blob>, UserError> {
     let mut sample = BatchBuilder::default();
+    let mut position = 0;
     for body in bodies {
         for row in TableRow::all_in(body)? {
-            if row.0 == sample.rows * all / size + 1 {
+            if position == sample.rows * all / size {
                 sample.push(&row)?;
             }
+            position += 1;
         }
     }
     Ok(sample.finish())

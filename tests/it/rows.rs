@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::shapes::Team;
 
 mod batches;
+mod sources;
 mod writes;
 
 const ROLE: &str = "---\nanthill:\n  fields:\n    label: string\n---\nLabel {{ text }}.\n";

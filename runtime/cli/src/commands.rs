@@ -1120,7 +1120,7 @@ pub fn perform(arguments: CliArguments, console: &mut Console) -> Result<u8, Com
     let CliArguments { common, command } = arguments;
     match command {
         CliCommand::Run(run) => run::run(&common, run, false, console),
-        CliCommand::Plan(plan) => plan::plan(&common, plan, switches::JobSwitches::default(), console),
+        CliCommand::Plan(plan) => plan::plan(&common, plan, Vec::new(), console),
         CliCommand::Init { dir, template } => init::init(&common, &dir, template, console),
         CliCommand::Bundle(command) => bundle::perform(&common, command, console),
         CliCommand::Role(command) => role::perform(&common, command, console),

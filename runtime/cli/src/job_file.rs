@@ -52,7 +52,7 @@ pub struct RowFlags {
     /// Sheet of a workbook
     #[arg(long, value_name = "NAME", help_heading = "Rows")]
     pub sheet: Option<String>,
-    /// Row of the header, or its two rows, not counting empty ones [default: detected]
+    /// Row of the header, or its two rows, not counting empty ones; or `none` [default: detected]
     #[arg(long, value_name = "N[-M]", help_heading = "Rows")]
     pub header: Option<String>,
     /// Encoding of the file, such as `windows-1250` [default: detected]

@@ -38,6 +38,7 @@ pub mod status;
 pub mod step;
 pub mod supervision;
 pub mod table;
+pub mod table_source;
 pub mod task;
 pub mod tool_names;
 pub mod wait;

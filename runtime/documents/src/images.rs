@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use anthill_contracts::job::attachment::PLACEHOLDER;
 use anthill_contracts::job::document::SkipReason;
+use anthill_contracts::job::table_source::SheetLayout;
 use anthill_contracts::ports::extractor::{ExtractedText, Extractor};
 
 /// Adds images and scans to the files that another extractor reads.
@@ -27,8 +28,8 @@ impl Extractor for ImageExtractor {
         })
     }
 
-    fn cells(&self, bytes: &[u8]) -> Result<ExtractedText, SkipReason> {
-        self.0.cells(bytes)
+    fn sheets(&self, bytes: &[u8]) -> Result<Vec<(SheetLayout, String)>, SkipReason> {
+        self.0.sheets(bytes)
     }
 }
 

@@ -20,6 +20,7 @@ use anthill_contracts::job::document::{DocumentSlice, Passage, SkipReason, Skipp
 use anthill_contracts::job::extracted_text::{Provenance, TextRef};
 use anthill_contracts::job::spec::{InputSpec, JobSpec, WorkSpec};
 use anthill_contracts::job::table::{BatchBuilder, TableHeader, TableRequest};
+use anthill_contracts::job::table_source::{LoadedTable, RowFilter};
 use anthill_contracts::job::workspace::WorkspaceSpec;
 use anthill_contracts::ports::extractor::Extractor;
 use anthill_contracts::ports::sources::{DocumentListing, InputSources, LocatedQuote, SourceError};
@@ -435,10 +436,16 @@ impl FolderSources {
 
 impl InputSources for FolderSources {
     fn table(&self, request: &TableRequest) -> Result<(TableHeader, BatchBuilder), UserError> {
+        let table = self.load_table(request, &RowFilter::default())?;
+        Ok((table.header, table.batches))
+    }
+
+    fn load_table(&self, request: &TableRequest, filter: &RowFilter) -> Result<LoadedTable, UserError> {
         table::read(
             &self.roots,
             self.extraction.as_ref().map(|extraction| &*extraction.extractor),
             request,
+            filter,
         )
     }
 

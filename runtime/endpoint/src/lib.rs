@@ -4,7 +4,7 @@
 //! This crate opens no sockets. Both the daemon's server and the agent of a sandboxed program serve the endpoint, and
 //! providers send the request bodies that it builds.
 //!
-//! It may depend on `contracts`.
+//! It may depend on `contracts` and `text`.
 
 use std::sync::Arc;
 use std::time::Duration;

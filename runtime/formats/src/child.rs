@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use anthill_contracts::job::attachment::PreparedAttachment;
 use anthill_contracts::job::document::SkipReason;
+use anthill_contracts::job::table_source::SheetLayout;
 use anthill_contracts::ports::extractor::{ExtractedText, Extractor};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 
@@ -60,8 +61,8 @@ impl Extractor for ChildExtractor {
         extract_in_child(TEXT, path, bytes)
     }
 
-    fn cells(&self, bytes: &[u8]) -> Result<ExtractedText> {
-        extract_in_child(CELLS, "", bytes)
+    fn sheets(&self, bytes: &[u8]) -> Result<Vec<(SheetLayout, String)>> {
+        crate::office::split_sheets(extract_in_child(CELLS, "", bytes)?)
     }
 
     fn attachment(&self, bytes: &[u8]) -> Result<PreparedAttachment> {

@@ -6,6 +6,7 @@
 mod attachment;
 mod child;
 mod document;
+mod formula;
 mod kind;
 mod limits;
 mod mail;
@@ -16,4 +17,5 @@ mod table_writer;
 mod text;
 
 pub use child::{ChildExtractor, extract_if_requested};
-pub use table_writer::{TableWriter, unescape_formula};
+pub use formula::unescape_formula;
+pub use table_writer::TableWriter;

@@ -9,6 +9,7 @@ use self::package::Package;
 use crate::kind;
 use crate::limits::{ByteBudget, Result, damaged};
 
+mod added_columns;
 mod cells;
 mod docx;
 mod equation;
@@ -18,11 +19,13 @@ mod package;
 mod pptx;
 mod run;
 mod sheet;
+mod sheet_layout;
 mod styles;
 mod workbook;
 mod xml;
 
-pub(crate) use cells::read_cells;
+pub(crate) use added_columns::{AddedColumns, SheetCell};
+pub(crate) use cells::{read_cells, split_sheets};
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -3,9 +3,14 @@
 
 use std::error::Error;
 
+use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::table::{TableCell, TableFormat, TableHeader, invalid_table};
+use anthill_contracts::job::table_source::AnswerPlacement;
 use rust_xlsxwriter::{Format, Workbook};
+
+use crate::formula::is_formula;
+use crate::office::{AddedColumns, SheetCell};
 
 /// The number of digits that a spreadsheet keeps.
 const DIGITS_MAX: usize = 15;
@@ -18,11 +23,14 @@ pub struct TableWriter {
     format: TableFormat,
     names: Vec<String>,
     rows: u32,
+    escaped: u64,
 }
 
 enum TableFile {
     Separated(u8),
     Workbook(Box<Workbook>),
+    /// The input workbook, and the number of the table's columns that it already has.
+    Input(AddedColumns, usize),
     Lines,
 }
 
@@ -50,11 +58,36 @@ impl TableWriter {
             format,
             names,
             rows: 0,
+            escaped: 0,
         };
         if format != TableFormat::Jsonl {
             writer.push(&first)?;
         }
         Ok(writer)
+    }
+
+    /// Starts a copy of the input workbook, to which the columns after those of `header` are added.
+    pub fn for_input_workbook(
+        file: Blob,
+        placement: AnswerPlacement,
+        header: &TableHeader,
+        names: Vec<String>,
+    ) -> Self {
+        let inputs = header.columns.len();
+        let added = names.iter().skip(inputs).cloned().collect();
+        Self {
+            file: TableFile::Input(AddedColumns::new(file, placement, added), inputs),
+            bytes: Vec::new(),
+            format: TableFormat::Xlsx,
+            names,
+            rows: 1,
+            escaped: 0,
+        }
+    }
+
+    /// Returns the number of cells that got an apostrophe, because a spreadsheet would run them as formulas.
+    pub const fn escaped_cells(&self) -> u64 {
+        self.escaped
     }
 
     pub fn push(&mut self, cells: &[TableCell]) -> Result<(), UserError> {
@@ -76,11 +109,12 @@ impl TableWriter {
                 .delimiter(*separator)
                 .buffer_capacity(256)
                 .from_writer(file)
-                .write_record(
-                    cells
-                        .iter()
-                        .map(|cell| [if is_formula(cell.text()) { "'" } else { "" }, cell.text()].concat()),
-                )?,
+                .write_record(cells.iter().map(|cell| {
+                    let needs_escape = is_formula(cell.text());
+                    self.escaped += u64::from(needs_escape);
+                    [if needs_escape { "'" } else { "" }, cell.text()].concat()
+                }))?,
+            TableFile::Input(columns, inputs) => columns.push(cells.iter().skip(*inputs).map(sheet_cell))?,
             TableFile::Lines => {
                 let present = self
                     .names
@@ -106,23 +140,16 @@ impl TableWriter {
             TableFile::Workbook(workbook) => {
                 let sheet = workbook.worksheet_from_index(0)?;
                 for (column, cell) in (0..).zip(cells) {
-                    match cell {
-                        TableCell::Number { number, format, .. } => sheet.write_number_with_format(
+                    match (cell, sheet_cell(cell)) {
+                        (TableCell::Number { number, format, .. }, _) => sheet.write_number_with_format(
                             self.rows,
                             column,
                             number.parse::<f64>()?,
-                            &Format::new().set_num_format(format),
+                            &number_format(format),
                         ),
-                        TableCell::Json { json } if let Ok(truth) = json.parse() => {
-                            sheet.write_boolean(self.rows, column, truth)
-                        }
-                        TableCell::Json { json }
-                            if let Ok(number) = json.parse::<f64>()
-                                && (json.len() <= DIGITS_MAX || number.fract() != 0.0) =>
-                        {
-                            sheet.write_number(self.rows, column, number)
-                        }
-                        _ => sheet.write_string(self.rows, column, cell.text()),
+                        (_, SheetCell::Boolean(truth)) => sheet.write_boolean(self.rows, column, truth),
+                        (_, SheetCell::Number(number)) => sheet.write_number(self.rows, column, number),
+                        (_, SheetCell::Text(text)) => sheet.write_string(self.rows, column, text),
                     }?;
                 }
             }
@@ -139,6 +166,11 @@ impl TableWriter {
     pub fn finish(self) -> Result<Vec<u8>, UserError> {
         match self.file {
             TableFile::Separated(_) | TableFile::Lines => Ok(self.bytes),
+            TableFile::Input(columns, _) => columns.finish().map_err(|error| {
+                invalid_table(format!(
+                    "cannot add columns to the workbook ({error}): choose another `--format`"
+                ))
+            }),
             TableFile::Workbook(mut workbook) => {
                 let created = rust_xlsxwriter::ExcelDateTime::from_ymd(2000, 1, 1).map_err(invalid_table)?;
                 workbook
@@ -149,20 +181,25 @@ impl TableWriter {
     }
 }
 
-/// Whether a spreadsheet would evaluate a CSV cell as a formula. A signed number is not a formula.
-fn is_formula(text: &str) -> bool {
-    let text = text.trim_start();
-    let is_number = || {
-        text.len() == 1
-            || text.ends_with(|letter: char| letter.is_ascii_digit())
-                && text.replace([',', '.'], "").parse::<f64>().is_ok()
-    };
-    text.starts_with(['=', '@']) || text.starts_with(['+', '-']) && !is_number()
+fn sheet_cell(cell: &TableCell) -> SheetCell<'_> {
+    match cell {
+        TableCell::Json { json } if let Ok(truth) = json.parse() => SheetCell::Boolean(truth),
+        TableCell::Json { json }
+            if let Ok(number) = json.parse::<f64>()
+                && number.is_finite()
+                && (json.len() <= DIGITS_MAX || number.fract() != 0.0) =>
+        {
+            SheetCell::Number(number)
+        }
+        _ => SheetCell::Text(cell.text()),
+    }
 }
 
-/// Returns a cell's text without the apostrophe that escapes a formula.
-pub fn unescape_formula(text: &str) -> &str {
-    text.strip_prefix('\'')
-        .filter(|rest| is_formula(rest))
-        .unwrap_or(text)
+/// Returns the format with this code. The built-in formats of dates follow the reader's locale, unlike their codes.
+fn number_format(code: &str) -> Format {
+    match code {
+        "mm-dd-yy" => Format::new().set_num_format_index(14),
+        "m/d/yy h:mm" => Format::new().set_num_format_index(22),
+        _ => Format::new().set_num_format(code),
+    }
 }

@@ -16,8 +16,8 @@ const OF_TESTS: [&str; 3] = [KIT, CONFORMANCE, "anthill-lab"];
 fn rank(package: &str) -> Option<u8> {
     Some(match package {
         "anthill-contracts" => 0,
-        "anthill-text" | "anthill-otp" | "anthill-endpoint" => 1,
-        "anthill-documents" => 2,
+        "anthill-text" | "anthill-otp" => 1,
+        "anthill-documents" | "anthill-endpoint" => 2,
         "anthill-scheduling" | "anthill-signals" | "anthill-store" | "anthill-models" | "anthill-tools"
         | "anthill-programs" | "anthill-bundle" | "anthill-fleet" | "anthill-api" | "anthill-rules"
         | "anthill-formats" | "anthill-mcp" | "anthill-embedder" => 3,

@@ -13,7 +13,7 @@ use clap::{
 
 use super::approval::bulk::BulkCommand;
 use super::demo::DemoArguments;
-use super::switches::JobSwitches;
+use super::switches;
 use super::tree::TreeArguments;
 use super::{CliArguments, CliCommand, GlobalOptions, PlanArguments, RunArguments, groups};
 use crate::console::{CommandFailure, Console};
@@ -35,7 +35,8 @@ enum CommandAction {
     BulkApproval(BulkCommand),
     /// `run`, and whether it has `--teach`.
     Run(Box<RunArguments>, bool),
-    Plan(Box<PlanArguments>, JobSwitches),
+    /// `plan`, and the labels that its flags stand for.
+    Plan(Box<PlanArguments>, Vec<(String, String)>),
     Demo(DemoArguments),
     Tree(TreeArguments),
 }
@@ -49,14 +50,14 @@ impl CommandLine {
         ];
         CliArguments::command().subcommands(added).mut_subcommands(|command| match command.get_name() {
             "approval" => BulkCommand::augment_subcommands(command),
-            "run" => JobSwitches::augment_args(command).arg(
+            "run" => switches::add_job_flags(command).arg(
                 Arg::new(TEACH)
                     .long(TEACH)
                     .action(ArgAction::SetTrue)
                     .help_heading("Rows")
                     .help("After the run, rate each row by `--expected`, and teach the wrong ones their answers"),
             ),
-            "plan" => JobSwitches::augment_args(command),
+            "plan" => switches::add_job_flags(command),
             _ => command,
         })
     }
@@ -70,14 +71,12 @@ impl CommandLine {
             }
             Some(("run", below)) => {
                 let mut arguments = Box::new(RunArguments::from_arg_matches(below)?);
-                arguments
-                    .labels
-                    .extend(JobSwitches::from_arg_matches(below)?.labels());
+                arguments.labels.extend(switches::job_labels(below)?);
                 CommandAction::Run(arguments, below.get_flag(TEACH))
             }
             Some(("plan", below)) => CommandAction::Plan(
                 Box::new(PlanArguments::from_arg_matches(below)?),
-                JobSwitches::from_arg_matches(below)?,
+                switches::job_labels(below)?,
             ),
             Some(("demo", below)) => CommandAction::Demo(DemoArguments::from_arg_matches(below)?),
             Some(("tree", below)) => CommandAction::Tree(TreeArguments::from_arg_matches(below)?),
@@ -98,9 +97,7 @@ impl CommandLine {
                 console,
             ),
             CommandAction::Run(arguments, teaches) => super::run::run(&common, *arguments, teaches, console),
-            CommandAction::Plan(arguments, switches) => {
-                super::plan::plan(&common, *arguments, switches, console)
-            }
+            CommandAction::Plan(arguments, labels) => super::plan::plan(&common, *arguments, labels, console),
             CommandAction::Demo(arguments) => super::demo::demo(&common, &arguments, console),
             CommandAction::Tree(arguments) => super::tree::tree(&common, arguments, console),
             CommandAction::BulkApproval(command) => command.perform(&common, console),

@@ -18,20 +18,21 @@ use anthill_supervisors::forecast;
 use anthill_supervisors::submission_choices::{Chooser, has_choices, has_needs};
 use anthill_supervisors::table::TableLoader;
 
-use crate::commands::switches::{JobSwitches, add_table_images};
+use crate::commands::switches::add_table_images;
 use crate::commands::{GlobalOptions, PlanArguments};
 use crate::connect::{self, JobBackend};
 use crate::console::{CommandFailure, Console};
 use crate::context::CommandContext;
 use crate::job_file::{self, JobFlags};
 use crate::offline::OfflineKnowledge;
+use crate::view::rows::describe_table;
 use crate::{blocking, boot, bundles, display, tables};
 
 /// Prints a job's forecast.
 pub(super) fn plan(
     common: &GlobalOptions,
     arguments: PlanArguments,
-    switches: JobSwitches,
+    labels: Vec<(String, String)>,
     console: &mut Console,
 ) -> Result<u8, CommandFailure> {
     let setting = common.load_settings(None)?;
@@ -45,7 +46,7 @@ pub(super) fn plan(
     };
     connect::fetch_missing_bundle(&setting, arguments.job.job.as_deref())?;
     let mut spec = job_file::load_or_build(arguments.job.job.as_deref(), flags)?;
-    spec.labels.extend(switches.labels());
+    spec.labels.extend(labels);
     add_table_images(&mut spec, connect::is_remote(&setting))?;
     let has_rows = spec.rows.is_some();
     let tables = spec.inputs.iter().filter(|_| !has_rows && spec.bundle.is_some());
@@ -76,13 +77,19 @@ async fn compute_forecast(setting: &CommandContext, mut spec: JobSpec) -> Result
     let listing = list_inputs(setting, &spec)?;
     let models = boot::models(&setting.config, boot::clock())?;
     let open = |spec: &JobSpec| boot::open_sources(spec, &setting.config.data.dir);
-    TableLoader {
+    let files = TableLoader {
         roles: &roles,
         rules: &NoRules,
         open: &open,
         is_shadow: false,
     }
     .load(&mut spec)?;
+    if let Some(table) = spec.table() {
+        crate::notices::notice(&format!(
+            "table: {}",
+            describe_table(table, files.source.as_ref())
+        ));
+    }
     if !has_choices(&spec, roles.bundle()) {
         return Ok(forecast::forecast_job(&spec, &roles, &listing, &*models)?);
     }

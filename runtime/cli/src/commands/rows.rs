@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 
 use super::{GlobalOptions, prefix};
 use crate::console::{CommandFailure, Console};
+use crate::view::rows::describe_escapes;
 use crate::{blocking, boot, connect, display, notices};
 
 pub(super) fn print(
@@ -32,7 +33,7 @@ pub(super) fn print(
     let format = format.or(console.is_json().then_some(TableFormat::Jsonl));
     blocking::block_on(async {
         let jobs = connect::job_reads(&setting).await?;
-        let file = table_file::write(
+        let (file, escaped) = table_file::write(
             Vec::new(),
             &*jobs,
             prefix::resolve_job(&*jobs, job).await?,
@@ -40,6 +41,9 @@ pub(super) fn print(
             |_| (),
         )
         .await?;
+        if let Some(cells) = describe_escapes(escaped) {
+            notices::notice(&format!("escaped {cells}"));
+        }
         if std::io::IsTerminal::is_terminal(&std::io::stdout()) {
             let text = str::from_utf8(&file).map_err(|_| {
                 UserError::new(
@@ -231,12 +235,13 @@ impl Corrections {
     }
 
     /// Returns the job's original row for each row of the corrected file. If a row has no exact match, as when a
-    /// spreadsheet has reformatted it, its normalized cells are compared instead and must match unambiguously.
+    /// spreadsheet has reformatted it, its normalized cells are compared instead and must match unambiguously. A row
+    /// without answers needs no match, because a workbook keeps the rows that its job left out.
     async fn find_original_rows(
         &self,
         jobs: &dyn JobReads,
         job_id: JobId,
-    ) -> Result<Vec<RowResult>, UserError> {
+    ) -> Result<Vec<(RowResult, &TableRow)>, UserError> {
         let of_file = |row: &TableRow, form: fn(&TableCell) -> String| -> Vec<_> {
             row.1[..self.identifying.len()].iter().map(form).collect()
         };
@@ -261,13 +266,34 @@ impl Corrections {
                     .and_modify(|rows| rows.push(row));
             }
         }
-        self.answers.iter().map(|theirs| {
-  let rows = similar.entry(of_file(theirs, normalize_cell)).or_default();
-  let exact = rows.iter().position(|row| of_job(row, cell_text) == of_file(theirs, cell_text));
-  let only = || rows.first().filter(|first| rows.iter().all(|row| of_job(row, cell_text) == of_job(first, cell_text))).map(|_| 0);
-  let position = exact.or_else(only).ok_or_else(|| invalid_table(format!("row {} of the file (`{:.80}`) fits no single row of {job_id}: name a column that is unchanged with `--key`, or the job that wrote the file", theirs.0, of_file(theirs, cell_text).join(", "))))?;
-  Ok(rows.remove(position))
- }).collect()
+        let has_answer = |row: &TableRow| {
+            row.1[self.identifying.len()..]
+                .iter()
+                .any(|cell| !cell.text().is_empty())
+        };
+        let mut pairs = Vec::new();
+        for theirs in &self.answers {
+            let rows = similar.entry(of_file(theirs, normalize_cell)).or_default();
+            let exact = rows
+                .iter()
+                .position(|row| of_job(row, cell_text) == of_file(theirs, cell_text));
+            let is_unambiguous = || {
+                !rows.is_empty()
+                    && rows
+                        .iter()
+                        .all(|row| of_job(row, cell_text) == of_job(&rows[0], cell_text))
+            };
+            if let Some(position) = exact.or_else(|| is_unambiguous().then_some(0)) {
+                pairs.push((rows.remove(position), theirs));
+            } else if has_answer(theirs) {
+                return Err(invalid_table(format!(
+                    "row {} of the file (`{:.80}`) fits no single row of {job_id}: name a column that is unchanged with `--key`, or the job that wrote the file",
+                    theirs.0,
+                    of_file(theirs, cell_text).join(", ")
+                )));
+            }
+        }
+        Ok(pairs)
     }
 
     /// Returns a verdict for each changed row. If `unchanged` is set, the other rows get that rating.
@@ -278,12 +304,7 @@ impl Corrections {
         unchanged: Option<Rating>,
     ) -> Result<Vec<RowVerdict>, UserError> {
         let mut verdicts = Vec::new();
-        for (row, theirs) in self
-            .find_original_rows(jobs, job_id)
-            .await?
-            .into_iter()
-            .zip(&self.answers)
-        {
+        for (row, theirs) in self.find_original_rows(jobs, job_id).await? {
             let answer = self.correction(&row, theirs)?;
             let rating = answer
                 .as_ref()

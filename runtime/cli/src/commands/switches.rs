@@ -1,13 +1,14 @@
-//! The flags `--images` and `--web`, and the warnings for a job that may need one of them.
+//! The flags that stand for labels, such as `--images`, and the warnings for a job that may need one of them.
 
 use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::attachment::{IMAGE_EXTENSIONS, IMAGES_LABEL, IMAGES_REMEDY, is_image_path};
 use anthill_contracts::job::spec::{InputSpec, JobSpec};
+use anthill_contracts::job::table_source::SKIP_ROWS_LABEL;
 use anthill_contracts::job::web::{WEB_LABEL, WEB_TOOLS};
 use anthill_documents::{FolderSources, SourceLimits};
-use clap::Args;
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches as _};
 
 use crate::{config, display, notices};
 
@@ -30,6 +31,30 @@ impl JobSwitches {
             .flatten()
             .map(|name| (name.to_owned(), "true".to_owned()))
     }
+}
+
+const SKIP_ROWS: &str = "skip-rows";
+
+/// Adds the flags that `run` and `plan` turn into labels.
+pub(super) fn add_job_flags(command: Command) -> Command {
+    let help = "Rows to leave out, counted below the header, such as `1,8-9,last,hidden`";
+    JobSwitches::augment_args(command).arg(
+        Arg::new(SKIP_ROWS)
+            .long(SKIP_ROWS)
+            .value_name("LIST")
+            .help_heading("Rows")
+            .help(help),
+    )
+}
+
+pub(super) fn job_labels(matches: &ArgMatches) -> Result<Vec<(String, String)>, clap::Error> {
+    let skipped = matches
+        .get_one::<String>(SKIP_ROWS)
+        .map(|list| (SKIP_ROWS_LABEL.to_owned(), list.clone()));
+    Ok(JobSwitches::from_arg_matches(matches)?
+        .labels()
+        .chain(skipped)
+        .collect())
 }
 
 /// If a table that uses images has no input, adds the images and PDFs in and below the table's directory.

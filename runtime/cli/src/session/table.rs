@@ -47,10 +47,11 @@ impl TableOutput {
         let write = async |format| {
             let mut summary = RowsSummary::new(table);
             let file = tempfile::tempfile_in(&target.folder).map_err(rejected)?;
-            let file = table_file::write(file, jobs, job.job_id, Some(format), |batch| {
+            let (file, escaped) = table_file::write(file, jobs, job.job_id, Some(format), |batch| {
                 summary.add_rows(&batch.rows);
             })
             .await?;
+            summary.escaped_cells = escaped;
             Ok::<_, UserError>((results::table_name(spec, format), file, summary))
         };
         let (name, mut file, mut summary) =
@@ -61,6 +62,9 @@ impl TableOutput {
                 }
                 written => written?,
             };
+        summary.read = table_file::source(jobs, job.job_id)
+            .await?
+            .map(|source| source.description);
         summary.extrapolate_cost(job.spent.plus(job.saved));
         let content = file
             .rewind()

@@ -346,10 +346,9 @@ impl ProgressTracker {
                 _ => true,
             });
             notes.extend(
-                frame
-                    .spec()
-                    .and_then(|spec| spec.table())
-                    .map(|table| ProgressNote::Table(super::rows::describe_table(table))),
+                frame.spec().and_then(|spec| spec.table()).map(|table| {
+                    ProgressNote::Table(super::rows::describe_table(table, frame.table_source()))
+                }),
             );
             notes
                 .extend((rows.five_percent_steps() > before).then(|| ProgressNote::Rows(rows, self.spent())));

@@ -2,6 +2,7 @@
 
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::rows::{RowResult, StoredTable};
+use anthill_contracts::job::table_source::TableSource;
 use anthill_contracts::job::task::TaskStatus;
 use serde::Serialize;
 
@@ -15,6 +16,11 @@ pub struct RowsSummary {
     succeeded: u64,
     incomplete: u64,
     failed: u64,
+    skipped: u64,
+    /// The number of cells that got an apostrophe, because a spreadsheet would run them as formulas.
+    pub(crate) escaped_cells: u64,
+    /// A description of how the file was read.
+    pub(crate) read: Option<String>,
     /// The number of rows with an expected value. `correct` counts the ones that match it.
     scored: u64,
     correct: u64,
@@ -36,6 +42,7 @@ impl RowsSummary {
             self.succeeded += u64::from(row.status == TaskStatus::Succeeded && !row.is_incomplete());
             self.incomplete += u64::from(row.is_incomplete());
             self.failed += u64::from(row.status == TaskStatus::Failed);
+            self.skipped += u64::from(row.status == TaskStatus::Skipped);
             self.scored += u64::from(row.correct.is_some());
             self.correct += u64::from(row.correct == Some(true));
         }
@@ -43,7 +50,7 @@ impl RowsSummary {
 
     /// Extrapolates the cost of the whole file from the rows that have ended, if the job ran on a sample.
     pub(crate) fn extrapolate_cost(&mut self, cost: Amount) {
-        let ended = self.succeeded + self.failed + self.incomplete;
+        let ended = self.succeeded + self.failed + self.incomplete + self.skipped;
         self.projected = (self.rows < self.in_file && ended > 0).then(|| {
             Amount::from_fn(|dimension| {
                 cost.model_usage().get(dimension).saturating_mul(self.in_file) / ended
@@ -56,8 +63,9 @@ impl RowsSummary {
             (self.succeeded, "succeeded"),
             (self.incomplete, "incomplete"),
             (self.failed, "failed"),
+            (self.skipped, "skipped as empty"),
             (
-                self.rows - self.succeeded - self.incomplete - self.failed,
+                self.rows - self.succeeded - self.incomplete - self.failed - self.skipped,
                 "not run",
             ),
         ];
@@ -69,7 +77,7 @@ impl RowsSummary {
         format!("{}: {}", count_with_noun(self.rows, "row"), states.join(", "))
     }
 
-    /// Returns the output lines that report the share of correct rows and the extrapolated cost.
+    /// Returns the output lines that report what was read and escaped, the share of correct rows and the extrapolated cost.
     pub(super) fn lines(&self) -> impl Iterator<Item = String> {
         let score = (self.correct * 1000).checked_div(self.scored).map(|milli| {
             format!(
@@ -87,12 +95,27 @@ impl RowsSummary {
                 display::cost(&cost)
             )
         });
-        score.into_iter().chain(projected)
+        let read = self
+            .read
+            .as_ref()
+            .map(|read| format!("read     {}", display::sanitize_line(read)));
+        let escaped = describe_escapes(self.escaped_cells).map(|text| format!("escaped  {text}"));
+        [read, escaped, score, projected].into_iter().flatten()
     }
 }
 
+/// Reports the cells that were escaped as formulas, if there are any.
+pub(crate) fn describe_escapes(cells: u64) -> Option<String> {
+    (cells > 0).then(|| {
+        format!(
+            "{} that a spreadsheet would run as a formula, with `'`; `--format xlsx` or `jsonl` changes none",
+            count_with_noun(cells, "cell")
+        )
+    })
+}
+
 /// Describes how a table was parsed, so that the user can spot a wrongly guessed format or header.
-pub(super) fn describe_table(table: &StoredTable) -> String {
+pub(crate) fn describe_table(table: &StoredTable, source: Option<&TableSource>) -> String {
     let names: Vec<_> = table
         .layout
         .shown
@@ -108,7 +131,10 @@ pub(super) fn describe_table(table: &StoredTable) -> String {
         .collect();
     format!(
         "{}; the agent gets {}{}",
-        count_with_noun(table.rows_in_file, "row"),
+        source.map_or_else(
+            || count_with_noun(table.rows_in_file, "row"),
+            |source| display::sanitize_line(&source.description).into_owned()
+        ),
         display::shorten(&names.join(", "), 200),
         display::sanitize_line(&warnings)
     )

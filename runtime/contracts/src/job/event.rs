@@ -25,6 +25,7 @@ use crate::job::provenance::Provenance;
 use crate::job::shape::ResultSelection;
 use crate::job::spec::JobSpec;
 use crate::job::step::StepRecord;
+use crate::job::table_source::TableSource;
 use crate::job::task::ReasonCode;
 use crate::job::wait::{Wait, WaitOutcome};
 use crate::knowledge::recall::SnapshotRef;
@@ -518,6 +519,16 @@ pub enum JobEvent {
         /// The warning.
         warning: TaskWarning,
     },
+    /// The job's table was read. The event is in the job's first frame.
+    TableRead {
+        /// The file that it was read from.
+        source: Box<TableSource>,
+    },
+    /// A row of a table was skipped, because all cells that its agent would get are empty.
+    RowSkipped {
+        /// The row's task.
+        task_id: TaskId,
+    },
 }
 
 /// A question as it is shown to a person.
@@ -578,7 +589,10 @@ impl JobEvent {
     pub fn format(&self) -> u8 {
         match self {
             Self::JobSubmitted { spec } => spec.format(),
-            Self::PromptsSelected { .. } | Self::TaskWarned { .. } => PROMPTS_FORMAT,
+            Self::PromptsSelected { .. }
+            | Self::TaskWarned { .. }
+            | Self::TableRead { .. }
+            | Self::RowSkipped { .. } => PROMPTS_FORMAT,
             _ => BASE_FORMAT,
         }
     }
@@ -647,6 +661,8 @@ impl JobEvent {
             Self::RowsRetried { .. } => "rows_retried",
             Self::PromptsSelected { .. } => "prompts_selected",
             Self::TaskWarned { .. } => "task_warned",
+            Self::TableRead { .. } => "table_read",
+            Self::RowSkipped { .. } => "row_skipped",
         }
     }
 
@@ -710,6 +726,11 @@ impl JobEvent {
             Self::TaskSucceeded { output, .. } | Self::JobSucceeded { output, .. } => {
                 output.iter().copied().collect()
             }
+            Self::TableRead { source } => source
+                .workbook
+                .into_iter()
+                .flat_map(<[Digest; 2]>::from)
+                .collect(),
             Self::JobPaused { partial, .. } => partial.iter().copied().collect(),
             Self::CallDecided { call, .. } => call.reason.into_iter().chain([call.arguments]).collect(),
             Self::ApprovalAnswered {
@@ -744,6 +765,14 @@ impl Frame {
     pub fn spec(&self) -> Option<&Arc<JobSpec>> {
         self.events.iter().find_map(|event| match event {
             JobEvent::JobSubmitted { spec } => Some(spec),
+            _ => None,
+        })
+    }
+
+    /// Returns the source of the job's table, if this is the job's first frame and it has recorded one.
+    pub fn table_source(&self) -> Option<&TableSource> {
+        self.events.iter().find_map(|event| match event {
+            JobEvent::TableRead { source } => Some(&**source),
             _ => None,
         })
     }

@@ -6,8 +6,8 @@
 /// `tests/compat/README.md` for the steps.
 pub const EVENT_FORMAT: u8 = 18;
 
-/// The format that added prompt versions, task warnings, and the feedback that a conversation gets from a rejected
-/// turn.
+/// The format that added prompt versions, task warnings, the source and skipped rows of a table, and the feedback that a
+/// conversation gets from a rejected turn.
 pub const PROMPTS_FORMAT: u8 = 18;
 
 /// The format that added labels, end users, erasure and holds on triggers.

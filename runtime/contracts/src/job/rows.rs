@@ -38,7 +38,7 @@ pub struct RowsSpec {
     pub expected: Option<String>,
     /// The sheet of a workbook. Default: the one with the role's columns.
     pub sheet: Option<String>,
-    /// The header's row, such as `"3"`, or its two rows, such as `"1-2"`. Empty rows do not count. Default: detected.
+    /// The header's row, such as `"3"`, or its two rows, such as `"1-2"`, or `"none"`. Empty rows do not count. Default: detected.
     pub header: Option<String>,
     /// The encoding of a text file, such as `windows-1250`. Default: detected.
     pub encoding: Option<String>,

@@ -517,6 +517,7 @@ impl JobState {
             JobEvent::WaitEnded { task_id, outcome } => self.waits.end(*task_id, outcome, &self.tasks),
             JobEvent::ChildChanged { task_id, child } => return vec![self.update_child(*task_id, child)],
             JobEvent::CallRelayed { task_id, call } => self.relay_call(*task_id, call),
+            JobEvent::RowSkipped { task_id } => return self.skip_task(*task_id).into_iter().collect(),
             JobEvent::RowsRetried { model } => self.retry_rows(model.as_ref()),
             JobEvent::PromptsSelected { version } => self.prompts = *version,
             JobEvent::ChoiceMade { choice } => self.record_choice(choice),
@@ -538,6 +539,7 @@ impl JobState {
             | JobEvent::StepAsked { .. }
             | JobEvent::BudgetExhausted { .. }
             | JobEvent::BudgetToppedUp { .. }
+            | JobEvent::TableRead { .. }
             | JobEvent::TaskWarned { .. } => {}
             event => {
                 if !self.apply_run_end(event) {
@@ -669,7 +671,6 @@ impl JobState {
         match event {
             JobEvent::TaskStarted { task_id, attempt } => Some(self.start_task(*task_id, *attempt)),
             JobEvent::TaskParked { task_id } => self.park(*task_id),
-
             JobEvent::TaskResumed { task_id } => {
                 let position = self.tasks.position(task_id)?;
                 Some(self.mark_running(position, self.tasks[position].attempt))

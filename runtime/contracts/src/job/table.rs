@@ -100,10 +100,10 @@ pub enum TableCell {
 }
 
 impl TableCell {
-    /// Returns the cell's text, which is empty for a null or missing value.
+    /// Returns the cell's text, which is empty for a null or missing value. Python writes the latter as `NaN`.
     pub fn text(&self) -> &str {
         match self {
-            Self::Json { json } if json == "null" => "",
+            Self::Json { json } if json == "null" || json == "NaN" => "",
             Self::Text(text) | Self::Json { json: text } | Self::Number { text, .. } => text,
             Self::Missing => "",
         }
@@ -117,6 +117,7 @@ impl TableCell {
         };
         match self {
             Self::Missing => Value::Null,
+            Self::Json { json } if json == "NaN" => Value::Null,
             Self::Json { json } if is_exact(json) => {
                 serde_json::from_str(json).unwrap_or_else(|_| json.as_str().into())
             }
@@ -242,7 +243,7 @@ pub struct TableRequest {
     pub columns: Vec<String>,
     /// The sheet, if the file is a workbook.
     pub sheet: Option<String>,
-    /// The header rows, as `N` or `N-M`.
+    /// The header rows, as `N` or `N-M`, or `none`.
     pub header: Option<String>,
     /// The name of the file's encoding.
     pub encoding: Option<String>,

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::job::document::SkipReason;
 use crate::job::image_files::PreparedAttachment;
+use crate::job::table_source::SheetLayout;
 
 /// Extracts the text of documents. The methods may block, and must always return the same text for the same file.
 pub trait Extractor: Send + Sync {
@@ -13,11 +14,28 @@ pub trait Extractor: Send + Sync {
     /// Extracts the text of a recognized file, or returns why it cannot be read.
     fn extract(&self, path: &str, bytes: &[u8]) -> Result<ExtractedText, SkipReason>;
 
-    /// Returns the cells of an XLSX file. Each visible sheet is a named part of the text, and each row is a line that holds
-    /// a JSON list of cells. A formula without a stored value becomes a missing cell.
-    fn cells(&self, bytes: &[u8]) -> Result<ExtractedText, SkipReason> {
+    /// Returns the sheets of an XLSX file, each with a text that has a line for each row with a value. A line is a JSON list
+    /// of cells. A formula without a stored value becomes a missing cell.
+    fn sheets(&self, bytes: &[u8]) -> Result<Vec<(SheetLayout, String)>, SkipReason> {
         let _ = bytes;
         Err(SkipReason::Binary)
+    }
+
+    /// Returns the lines of [`Self::sheets`] as one text, in which each visible sheet is a named part.
+    fn cells(&self, bytes: &[u8]) -> Result<ExtractedText, SkipReason> {
+        let mut extracted = ExtractedText::default();
+        for (layout, lines) in self
+            .sheets(bytes)?
+            .into_iter()
+            .filter(|(layout, _)| !layout.is_hidden)
+        {
+            extracted.locations.push(Location {
+                start: extracted.text.len() as u64,
+                part: DocumentPart::Named(layout.name),
+            });
+            extracted.text.push_str(&lines);
+        }
+        Ok(extracted)
     }
 
     /// Converts an image or a PDF to a form that model providers accept.

@@ -17,6 +17,7 @@ use crate::job::document::{
 use crate::job::extracted_text::Provenance;
 use crate::job::image_files::{IMAGES_REMEDY, is_image_path};
 use crate::job::table::{self, BatchBuilder, TableHeader, TableRequest};
+use crate::job::table_source::{LoadedTable, RowFilter};
 use crate::job::task::ReasonCode;
 use crate::job::workspace::WorkspaceSpec;
 
@@ -108,6 +109,18 @@ pub trait InputSources: Send + Sync {
     fn table(&self, request: &TableRequest) -> Result<(TableHeader, BatchBuilder), UserError> {
         let _ = request;
         Err(table::invalid_table("these inputs have no table"))
+    }
+
+    /// Reads the job's single input as a table, without the rows that `filter` lists.
+    fn load_table(&self, request: &TableRequest, filter: &RowFilter) -> Result<LoadedTable, UserError> {
+        if *filter != RowFilter::default() {
+            return Err(table::invalid_table("these inputs cannot skip rows"));
+        }
+        self.table(request).map(|(header, batches)| LoadedTable {
+            header,
+            batches,
+            ..LoadedTable::default()
+        })
     }
 }
 

@@ -105,7 +105,7 @@ pub(crate) fn is_header(first: &[String], second: &[String]) -> bool {
 }
 
 /// Whether a cell is a number, an amount, a date or a time.
-fn is_number(cell: &str) -> bool {
+pub(crate) fn is_number(cell: &str) -> bool {
     cell.contains(char::is_numeric) && !cell.contains(char::is_alphabetic)
 }
 

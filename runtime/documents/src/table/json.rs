@@ -1,5 +1,6 @@
 //! Reads rows from a JSON array or JSON Lines. Columns are ordered by first occurrence.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -7,6 +8,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::job::table::{
     BatchBuilder, Column, TableCell, TableFormat, TableHeader, TableRow, invalid_table,
 };
+use anthill_contracts::job::table_source::LoadedTable;
 use serde::Deserializer as _;
 use serde::de::{self, MapAccess, SeqAccess, Visitor};
 use serde_json::Deserializer;
@@ -16,13 +18,18 @@ use super::{COLUMNS_MAX, TableResult, too_wide_error};
 
 pub(super) fn read(name: &str, text: &str) -> TableResult {
     let malformed = |error| invalid_table(format!("invalid JSON: {error}"));
-    let mut values = Deserializer::from_str(text).into_iter::<&RawValue>();
+    let masked = mask_non_finite(text);
+    let mut values = Deserializer::from_str(&masked).into_iter::<&RawValue>();
     let first: Vec<_> = values
         .by_ref()
         .take(2)
         .collect::<Result<_, _>>()
         .map_err(malformed)?;
-    let mut reader = JsonRowReader::default();
+    let mut reader = JsonRowReader {
+        source: text,
+        masked: &masked,
+        ..JsonRowReader::default()
+    };
     match first[..] {
         [only] if only.get().starts_with('[') => {
             let read = Deserializer::from_str(only.get()).deserialize_seq(&mut reader);
@@ -39,17 +46,48 @@ pub(super) fn read(name: &str, text: &str) -> TableResult {
             }
         }
     }
-    let header = TableHeader {
+    let mut table = LoadedTable::default();
+    table.settings.push("JSON".to_owned());
+    table.batches = reader.batches;
+    table.header = TableHeader {
         format: TableFormat::Jsonl,
         columns: reader.columns,
         ..TableHeader::default()
     };
-    Ok((header, reader.batches))
+    Ok(table)
+}
+
+/// Replaces `NaN` and `Infinity`, which Python writes although JSON lacks them, with numbers of the same length.
+fn mask_non_finite(text: &str) -> Cow<'_, str> {
+    let mut masked = Cow::Borrowed(text);
+    let mut is_quoted = false;
+    let mut bytes = text.bytes().enumerate();
+    while let Some((at, byte)) = bytes.next() {
+        match byte {
+            b'"' => is_quoted = !is_quoted,
+            b'\\' => drop(bytes.next()),
+            b'N' | b'I' if !is_quoted => {
+                if let Some(word) = ["NaN", "Infinity"]
+                    .into_iter()
+                    .find(|word| text[at..].starts_with(word))
+                {
+                    masked
+                        .to_mut()
+                        .replace_range(at..at + word.len(), &"1".repeat(word.len()));
+                }
+            }
+            _ => {}
+        }
+    }
+    masked
 }
 
 /// Reads one cell at a time, so that limits apply before memory is allocated.
 #[derive(Default)]
-struct JsonRowReader {
+struct JsonRowReader<'a> {
+    source: &'a str,
+    /// The text that is parsed. Its values are at the same offsets as in `source`.
+    masked: &'a str,
     columns: Vec<Column>,
     positions: BTreeMap<String, usize>,
     cells: Vec<TableCell>,
@@ -58,7 +96,7 @@ struct JsonRowReader {
     error: Option<UserError>,
 }
 
-impl JsonRowReader {
+impl JsonRowReader<'_> {
     fn add(&mut self, row: &RawValue) -> Result<(), UserError> {
         let number = self.batches.rows + 1;
         let read = Deserializer::from_str(row.get()).deserialize_map(&mut *self);
@@ -76,7 +114,7 @@ impl JsonRowReader {
     }
 }
 
-impl<'de> Visitor<'de> for &mut JsonRowReader {
+impl<'de> Visitor<'de> for &mut JsonRowReader<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -104,9 +142,11 @@ impl<'de> Visitor<'de> for &mut JsonRowReader {
             }
             self.cells
                 .resize(self.cells.len().max(position + 1), TableCell::Missing);
-            self.cells[position] = serde_json::from_str(value.get()).map_or_else(
+            let start = value.get().as_ptr().addr() - self.masked.as_ptr().addr();
+            let json = &self.source[start..start + value.get().len()];
+            self.cells[position] = serde_json::from_str(json).map_or_else(
                 |_| TableCell::Json {
-                    json: value.get().to_owned(),
+                    json: json.to_owned(),
                 },
                 TableCell::Text,
             );

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::table::{TableCell, TableFormat, TableRequest, invalid_table};
+use anthill_contracts::job::table_source::RowFilter;
 
-use super::{COLUMNS_MAX, TableResult, find_header, has_text, read_grid, too_wide_error};
+use super::columns::{find_header, is_headerless};
+use super::{COLUMNS_MAX, TableResult, grid, too_wide_error};
 use crate::parse::delimited::{DELIMITERS, declared_delimiter, detect_delimiter};
 use crate::parse::header::SAMPLE_ROWS;
 
@@ -22,55 +24,29 @@ struct CsvDialect {
     has_quotes: bool,
 }
 
-pub(super) fn read(name: &str, whole: &str, request: &TableRequest) -> TableResult {
+pub(super) fn read(name: &str, whole: &str, request: &TableRequest, filter: &RowFilter) -> TableResult {
     let declared = declared_delimiter(whole);
     let text = &whole[declared.map_or(0, |(_, length)| length)..];
     let is_tsv = TableFormat::of(name) == Some(TableFormat::Tsv);
-    let guess = if is_tsv && declared.is_none() && text.contains('\t') {
-        b'\t'
-    } else {
-        detect_delimiter(whole)
-    };
-    // Prefer the separator that yields the earliest header with several columns.
-    let rank = |separator| {
+    let guess = if is_tsv && declared.is_none() && text.contains('\t') { b'\t' } else { detect_delimiter(whole) };
+    let separator = choose_separator(text, guess, declared.is_some(), request);
+    let read = |has_quotes| {
+        let mut empty = 0;
         let rows = rows(
             text,
             CsvDialect {
                 separator,
-                has_quotes: true,
+                has_quotes,
             },
         )
-        .take(SAMPLE_ROWS)
-        .filter_map(Result::ok);
-        let (header, range) = find_header(&rows.collect::<Vec<_>>(), request).ok()?;
-        Some((header.columns.len() == 1, range.start))
-    };
-    let others = DELIMITERS
-        .into_iter()
-        .filter(|_| declared.is_none() && (!request.columns.is_empty() || request.header.is_some()));
-    let best = [guess]
-        .into_iter()
-        .chain(others)
-        .filter_map(|separator| Some((rank(separator)?, separator)))
-        .min_by_key(|(rank, _)| *rank);
-    let separator = best.map_or(
-        guess,
-        |((is_single, _), separator)| if is_single { NO_SEPARATOR } else { separator },
-    );
-    let read = |has_quotes| {
-        read_grid(
-            rows(
-                text,
-                CsvDialect {
-                    separator,
-                    has_quotes,
-                },
-            ),
-            request,
-        )
+        .inspect(|row| empty += u64::from(!has_text(row)));
+        let mut table = grid::read(rows.filter(has_text), request, filter, |_| false)?.table;
+        grid::note_left_out(&mut table, empty, "empty row");
+        table.settings.extend((!has_quotes).then(|| "quotation marks read as text".to_owned()));
+        Ok(table)
     };
     // Many programs write TSV or single-column files without any quoting.
-    let (mut header, batches) = read(true).or_else(|error| {
+    let mut table = read(true).or_else(|error: UserError| {
         let widths = rows(
             text,
             CsvDialect {
@@ -78,6 +54,7 @@ pub(super) fn read(name: &str, whole: &str, request: &TableRequest) -> TableResu
                 has_quotes: false,
             },
         )
+        .filter(has_text)
         .flatten()
         .map(|row| row.len());
         if [b'\t', NO_SEPARATOR].contains(&separator) && widths.collect::<BTreeSet<_>>().len() == 1 {
@@ -86,11 +63,47 @@ pub(super) fn read(name: &str, whole: &str, request: &TableRequest) -> TableResu
             Err(error)
         }
     })?;
+    let header = &mut table.header;
     header.separator = Some(separator).filter(|separator| ![b'\t', NO_SEPARATOR].contains(separator));
     if is_tsv || separator == b'\t' {
         header.format = TableFormat::Tsv;
     }
-    Ok((header, batches))
+    table.settings.insert(
+        0,
+        match separator {
+            NO_SEPARATOR => "one column".to_owned(),
+            b'\t' => "separated by tabs".to_owned(),
+            _ => format!("separated by `{}`", char::from(separator)),
+        },
+    );
+    Ok(table)
+}
+
+/// Returns the separator that yields the earliest header with several columns.
+fn choose_separator(text: &str, guess: u8, is_declared: bool, request: &TableRequest) -> u8 {
+    let sample = |separator| rows(text, CsvDialect { separator, has_quotes: true }).filter(has_text).take(SAMPLE_ROWS);
+    let rank = |separator| {
+        let (header, range) = find_header(&sample(separator).flatten().collect::<Vec<_>>(), request).ok()?;
+        Some((header.columns.len() == 1, range.start))
+    };
+    let is_regular = |separator| {
+        let widths: BTreeSet<_> = sample(separator).map(|row| row.map_or(0, |cells| cells.len())).collect();
+        widths.len() == 1 && widths.first() > Some(&1)
+    };
+    let is_single = rank(guess).is_some_and(|(is_single, _)| is_single);
+    let has_hint = !is_headerless(request) && (!request.columns.is_empty() || request.header.is_some());
+    let others = DELIMITERS.into_iter().filter(|other| !is_declared && (has_hint || is_single && is_regular(*other)));
+    let ranked = [guess].into_iter().chain(others).filter_map(|separator| Some((rank(separator)?, separator)));
+    match ranked.min_by_key(|(rank, _)| *rank) {
+        Some(((true, _), _)) => NO_SEPARATOR,
+        Some((_, separator)) => separator,
+        None => guess,
+    }
+}
+
+fn has_text(row: &Result<Vec<TableCell>, UserError>) -> bool {
+    !row.as_ref()
+        .is_ok_and(|cells| cells.iter().all(|cell| cell.text().trim().is_empty()))
 }
 
 fn rows(text: &str, dialect: CsvDialect) -> impl Iterator<Item = Result<Vec<TableCell>, UserError>> {
@@ -118,7 +131,7 @@ fn rows(text: &str, dialect: CsvDialect) -> impl Iterator<Item = Result<Vec<Tabl
             return Err(invalid_table(format!("line {line} has an unbalanced quotation mark: enclose the cell in `\"`, and double each `\"` in it")));
         }
         Ok(record.iter().map(|cell| TableCell::Text(cell.to_owned())).collect())
-    }).filter(has_text)
+    })
 }
 
 /// Checks the size of the first row of a text, before the parser allocates memory for it.

@@ -1,6 +1,11 @@
 //! Reading tables in the formats that users save them in.
 
+use std::collections::BTreeMap;
+
+use anthill_contracts::job::table::TableRow;
+
 use super::*;
+use crate::parse::header::SAMPLE_ROWS;
 
 mod fuzz;
 
@@ -10,10 +15,11 @@ fn read(name: &str, bytes: impl Into<Vec<u8>>, wanted: &str) -> String {
         columns: wanted.split_terminator('+').map(str::to_owned).collect(),
         ..TableRequest::default()
     };
-    let (header, batches) = match read_text(name, bytes.into(), &request) {
-        Ok(table) => table,
-        Err(error) => return error.message,
-    };
+    let LoadedTable { header, batches, .. } =
+        match read_text(name, bytes.into(), &request, &RowFilter::default()) {
+            Ok(table) => table,
+            Err(error) => return error.message,
+        };
     let names: Vec<_> = header.columns.iter().map(|column| column.name.as_str()).collect();
     let rows = batches
         .finish()
@@ -113,6 +119,7 @@ fn the_header_is_found_and_no_row_is_lost() {
             "text",
             "id|text/1|a/2|b",
         ),
+        ("id,text\r1,\"a|b\rc|d\"\r2,\"e|f\rg|h|i\"", "", "id|text/1|a|b\rc|d/2|e|f\rg|h|i"),
         ("a,b,\r1,2,\r3\r", "a", "a|b/1|2/3|"),
         ("a,b\n1,\"x\\\"\",y\"", "a", "a|b/1|x\\\",y"),
     ] {
@@ -165,9 +172,14 @@ fn ambiguous_file_is_rejected_with_the_cause() {
 #[test]
 fn each_guess_is_reported_and_can_be_overridden() {
     let read = |request| {
-        read_text("a.csv", b"Title\nid,prosz\xea\n1,a\n2,b\n3".to_vec(), &request)
-            .expect("a table")
-            .0
+        read_text(
+            "a.csv",
+            b"Title\nid,prosz\xea\n1,a\n2,b\n3".to_vec(),
+            &request,
+            &RowFilter::default(),
+        )
+        .expect("a table")
+        .header
     };
     let warnings = read(TableRequest::default()).warnings.concat();
     assert!(
@@ -197,6 +209,7 @@ fn column_limit_covers_every_row_and_ignores_quoted_separators() {
         "t.csv",
         format!("{}\na,b\n1,2\n", "x".repeat(5000)).into(),
         &request,
+        &RowFilter::default(),
     );
     assert!(grouped.is_err_and(|error| error.message.contains("of its header exceeds")));
     assert!(read("t.csv", "x".repeat(3 << 20), "").contains("exceeds 2 MiB"));
@@ -214,4 +227,88 @@ fn column_limit_covers_every_row_and_ignores_quoted_separators() {
         read("t.csv", format!("id,text\n1,\"\"\"{commas}\"\n"), "text"),
         format!("id|text/1|\"{commas}")
     );
+}
+
+/// Reads all columns of a CSV file.
+fn load(file: &str, header: Option<&str>, skipped: &str) -> TableResult {
+    let request = TableRequest {
+        header: header.map(str::to_owned),
+        shows_all: true,
+        ..TableRequest::default()
+    };
+    let filter = if skipped.is_empty() {
+        RowFilter::default()
+    } else {
+        skipped.parse()?
+    };
+    read_text("t.csv", file.into(), &request, &filter)
+}
+
+#[test]
+fn a_doubtful_row_runs_with_a_warning_whose_option_leaves_it_out() {
+    for (file, skipped, kept) in [
+        ("part,mass\n,kg\nbolt,1\nnut,2", "1", 2),
+        ("part,mass\nbolt,1\nSubtotal,1\nnut,2\nGrand total:,3", "2,4", 2),
+        (
+            "part,mass\nbolt,1\nnut,2\nSource: stock list,\nAs of May,",
+            "3-4",
+            2,
+        ),
+    ] {
+        let warnings = load(file, Some("1"), "")
+            .expect("a table")
+            .header
+            .warnings
+            .concat();
+        assert!(
+            warnings.contains(&format!("`--skip-rows {skipped}`")),
+            "{warnings}"
+        );
+        let table = load(file, Some("1"), skipped).expect("a table");
+        assert_eq!((table.batches.rows, table.header.warnings), (kept, Vec::new()));
+        assert!(table.left_out.concat().contains("excluded row"));
+    }
+    for file in [
+        "film,year\nTotal Recall,1990\nUp,2009",
+        "part,mass\nbolt,NA\nnut,2",
+        "id,note\n1,\n2,a\n3,",
+    ] {
+        assert_eq!(load(file, None, "").expect("a table").header.warnings, [""; 0]);
+    }
+    assert_eq!(
+        load("a,b\n1,2\n3,4", None, "last").expect("a table").batches.rows,
+        1
+    );
+    assert!(
+        ["3", "0", "2-1", "first"]
+            .iter()
+            .all(|skipped| load("a,b\n1,2\n3,4", None, skipped).is_err())
+    );
+}
+
+#[test]
+fn a_table_may_have_no_header() {
+    let late = format!("{}2,Al,Rome", "1,Jo\n".repeat(SAMPLE_ROWS));
+    assert!(load(&late, None, "").is_err_and(|error| error.message.contains("`--header none`")));
+    let table = load(&late, Some("none"), "").expect("a table");
+    assert_eq!(
+        (table.batches.rows, &*table.header.columns[2].name),
+        (101, "column 3")
+    );
+    let warnings = load("ham,see you\nspam,win now\nham,ok", None, "")
+        .expect("a table")
+        .header
+        .warnings;
+    assert!(warnings.concat().contains("`--header none`"));
+}
+
+#[test]
+fn an_unknown_encoding_names_its_option() {
+    assert!(read("t.csv", *b"id,Are you a fan?\x8c\xe6\n1,Yes\n", "id").contains("`--encoding"));
+}
+
+#[test]
+fn pythons_non_finite_numbers_are_read() {
+    let file = r#"{"a": NaN, "b": [-Infinity], "c": "\"NaN"}"#;
+    assert_eq!(read("t.jsonl", file, ""), "a|b|c/|[-Infinity]|\"NaN");
 }

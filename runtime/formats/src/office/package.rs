@@ -1,10 +1,12 @@
 //! A zip container of parts and the relationships between them.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
-use std::io::{Cursor, Read};
+use std::io::{Cursor, Read, Write as _};
 
 use anthill_contracts::job::document::SkipReason;
-use zip::ZipArchive;
+use zip::write::SimpleFileOptions;
+use zip::{DateTime, ZipArchive, ZipWriter};
 
 use super::xml;
 use crate::limits::{self, ByteBudget, ENTRIES_MAX, Result, damaged};
@@ -52,6 +54,36 @@ impl<'a> Package<'a> {
             archive,
             entries,
         })
+    }
+
+    /// Returns the container in a form that calamine accepts. It rejects an entry whose two headers differ, if only in
+    /// their times, although spreadsheets open such files.
+    pub(super) fn consistent_bytes(&mut self) -> Cow<'a, [u8]> {
+        if self.archive.validate_header_consistency().is_ok() {
+            return self.bytes.into();
+        }
+        self.copy_with(&HashMap::new())
+            .map_or(Cow::Borrowed(self.bytes), Cow::Owned)
+    }
+
+    /// Returns a copy of the container in which some parts are replaced. The others keep their bytes.
+    pub(super) fn copy_with(&mut self, parts: &HashMap<String, String>) -> Result<Vec<u8>> {
+        let options = SimpleFileOptions::default().last_modified_time(DateTime::default());
+        let mut writer = ZipWriter::new(Cursor::new(Vec::new()));
+        // Entries that overlap would multiply the size.
+        let mut budget = ByteBudget::new(self.bytes.len());
+        for index in 0..self.archive.len() {
+            let entry = self.archive.by_index_raw(index).map_err(damaged)?;
+            budget.spend(usize::try_from(entry.compressed_size()).map_err(damaged)?)?;
+            let name = String::from_utf8_lossy(entry.name_raw()).into_owned();
+            if let Some(part) = parts.get(&normalize_name(&name)) {
+                writer.start_file(name, options).map_err(damaged)?;
+                writer.write_all(part.as_bytes()).map_err(damaged)?;
+            } else {
+                writer.raw_copy_file(entry).map_err(damaged)?;
+            }
+        }
+        Ok(writer.finish().map_err(damaged)?.into_inner())
     }
 
     pub(super) fn names(&self) -> Vec<String> {

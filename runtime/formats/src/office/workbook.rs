@@ -19,7 +19,8 @@ mod formats;
 /// Reads an XLSX workbook. The cells are streamed, so only non-empty ones take memory.
 pub(super) fn read_xlsx(package: &mut Package) -> Result<ExtractedText> {
     let has_merges = verify_entries(package)?;
-    let mut workbook = Xlsx::new(Cursor::new(package.bytes)).map_err(damaged)?;
+    let bytes = package.consistent_bytes();
+    let mut workbook = Xlsx::new(Cursor::new(&*bytes)).map_err(damaged)?;
     let mut text = TextBuilder::default();
     let mut budget = ByteBudget::new(TEXT_BYTES_MAX);
     for name in workbook.sheet_names() {
@@ -71,7 +72,8 @@ pub(super) fn read_xls(bytes: &[u8]) -> Result<ExtractedText> {
 
 pub(super) fn read_ods(package: &mut Package) -> Result<ExtractedText> {
     verify_entries(package)?;
-    let workbook = Ods::new(Cursor::new(package.bytes)).map_err(|error| match error {
+    let bytes = package.consistent_bytes();
+    let workbook = Ods::new(Cursor::new(&*bytes)).map_err(|error| match error {
         OdsError::Password => SkipReason::Encrypted,
         _ => SkipReason::Damaged,
     })?;

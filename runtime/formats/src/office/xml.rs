@@ -41,6 +41,29 @@ impl<'a> Element<'a> {
         Some(found.normalized_value(XmlVersion::Implicit1_0).ok()?.into_owned())
     }
 
+    /// Returns the name's prefix with its colon, or an empty string.
+    pub(super) fn prefix(&self) -> String {
+        self.tag
+            .name()
+            .as_ref()
+            .strip_suffix(&self.name)
+            .unwrap_or_default()
+            .to_owned()
+    }
+
+    /// Returns the source of the opening tag, with some attributes replaced or removed.
+    pub(super) fn tag_with(&self, changes: &[(&str, Option<String>)], is_empty: bool) -> String {
+        let mut source = format!("<{}", self.tag.name().as_ref());
+        for attribute in self.tag.attributes().with_checks(false).map_while(Result::ok) {
+            let name: &str = attribute.key.as_ref();
+            let change = changes.iter().find(|(changed, _)| *changed == name);
+            if let Some(value) = change.map_or(Some(&*attribute.value), |(_, value)| value.as_deref()) {
+                source.extend([" ", name, "=\"", &value.replace('"', "&quot;"), "\""]);
+            }
+        }
+        source + if is_empty { "/>" } else { ">" }
+    }
+
     pub(super) fn number(&self, name: &str) -> Option<usize> {
         self.attribute(name)?.parse().ok()
     }
@@ -96,6 +119,35 @@ pub(super) fn for_each_tag(source: &str, mut visit: impl FnMut(Element) -> Resul
             Event::Start(tag) | Event::Empty(tag) => visit(Element::new(tag))?,
             Event::Eof => return Ok(()),
             _ => {}
+        }
+    }
+}
+
+/// A tag of a part, or anything between tags.
+pub(super) enum Piece<'a> {
+    /// An opening tag, and whether it also closes its element.
+    Open(Element<'a>, bool),
+    /// A closing tag's local name.
+    Close(String),
+    Other,
+}
+
+/// Rewrites a part piece by piece. `visit` appends a piece's replacement, or returns `true` to keep its source.
+pub(super) fn rewrite(source: &str, mut visit: impl FnMut(Piece, &mut String) -> bool) -> Result<String> {
+    let mut reader = Reader::from_str(source);
+    let mut rewritten = String::with_capacity(source.len());
+    loop {
+        let start = usize::try_from(reader.buffer_position()).map_err(damaged)?;
+        let piece = match reader.read_event().map_err(damaged)? {
+            Event::Start(tag) => Piece::Open(Element::new(tag), false),
+            Event::Empty(tag) => Piece::Open(Element::new(tag), true),
+            Event::End(tag) => Piece::Close(tag.local_name().as_ref().to_owned()),
+            Event::Eof => return Ok(rewritten),
+            _ => Piece::Other,
+        };
+        let end = usize::try_from(reader.buffer_position()).map_err(damaged)?;
+        if visit(piece, &mut rewritten) {
+            rewritten.push_str(source.get(start..end).ok_or(SkipReason::Damaged)?);
         }
     }
 }

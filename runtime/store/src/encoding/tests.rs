@@ -97,6 +97,18 @@ fn later_samples() -> Vec<(&'static str, JobEvent)> {
                 warning: TaskWarning::NoQuotation,
             },
         ),
+        (
+            "table_read",
+            JobEvent::TableRead {
+                source: Box::default(),
+            },
+        ),
+        (
+            "row_skipped",
+            JobEvent::RowSkipped {
+                task_id: samples::reader(0),
+            },
+        ),
     ]
 }
 

@@ -81,7 +81,7 @@ async fn load_items(store: &dyn Store, table: &StoredTable) -> Result<Vec<Arc<Ma
                     let tasks = store.tasks(*child).await?.into_iter();
                     done.extend(
                         tasks
-                            .filter(|task| task.status == TaskStatus::Succeeded)
+                            .filter(|task| matches!(task.status, TaskStatus::Succeeded | TaskStatus::Skipped))
                             .filter_map(|task| task.label),
                     );
                 }

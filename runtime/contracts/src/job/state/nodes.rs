@@ -259,7 +259,7 @@ impl JobState {
     }
 
     /// Marks a task as skipped and discards its output.
-    fn skip_task(&mut self, task_id: TaskId) -> Option<usize> {
+    pub(super) fn skip_task(&mut self, task_id: TaskId) -> Option<usize> {
         let position = self.tasks.position(&task_id)?;
         if self.tasks[position].status == TaskStatus::Skipped {
             return None;

@@ -38,12 +38,12 @@ impl JobState {
             .is_some_and(|table| table.placement == RowPlacement::Children)
     }
 
-    /// Returns the counts of finished rows.
+    /// Returns the counts of finished rows. Skipped rows count as succeeded.
     pub fn row_counts(&self) -> RowCounts {
         match self.nodes.first().filter(|_| !self.has_batches()) {
             None => self.rows.of_children,
             Some(node) => RowCounts {
-                succeeded: node.succeeded as u64,
+                succeeded: (node.succeeded + node.skipped) as u64,
                 reused: node.reused as u64,
                 // `node.failed` also counts tasks that were cancelled when the job ended.
                 failed: if self.has_ended {

@@ -149,11 +149,13 @@ fn row_result(
         error: task
             .filter(|_| matches!(status, TaskStatus::Failed | TaskStatus::Succeeded))
             .and_then(|(_, task)| task.detail.clone().or_else(|| Some(task.reason?.to_string()))),
-        task: task.map(|(job_id, task)| {
-            task.reused
-                .as_ref()
-                .map_or((*job_id, task.task_id), |reuse| (reuse.job_id, reuse.task_id))
-        }),
+        task: task
+            .filter(|_| status != TaskStatus::Skipped)
+            .map(|(job_id, task)| {
+                task.reused
+                    .as_ref()
+                    .map_or((*job_id, task.task_id), |reuse| (reuse.job_id, reuse.task_id))
+            }),
         cells: row.1,
         output,
         status,

@@ -116,7 +116,11 @@ impl JobReads for CallerJobReads {
         format: Option<TableFormat>,
         filter: &'a BatchFilter,
     ) -> PortFuture<'a, Vec<u8>> {
-        Box::pin(table_file::write(Vec::new(), self, job_id, format, filter))
+        Box::pin(async move {
+            Ok(table_file::write(Vec::new(), self, job_id, format, filter)
+                .await?
+                .0)
+        })
     }
 
     fn verify(&self, job_id: Option<JobId>) -> PortFuture<'_, AuditReport> {

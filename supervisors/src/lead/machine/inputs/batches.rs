@@ -31,7 +31,9 @@ pub(crate) fn failures_max(job: &JobState) -> usize {
     let counts = job.row_counts();
     let first = match job
         .table()
-        .filter(|_| counts.succeeded == counts.reused)
+        .filter(|_| {
+            counts.succeeded == counts.reused + job.nodes.first().map_or(0, |rows| rows.skipped as u64)
+        })
         .map(|table| &table.placement)
     {
         None => 0,

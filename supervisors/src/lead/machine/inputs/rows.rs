@@ -6,12 +6,13 @@ use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::id::{ModelName, TaskId};
 use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::prompts::PromptVersion;
 use anthill_contracts::job::state::TaskState;
 use anthill_contracts::job::step::StepKind;
 
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::ports::store::Memo;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::batches::failures_max;
 use crate::lead::budgeted_job::is_outage;
@@ -61,6 +62,30 @@ impl<B: MutantConfig> Lead<B> {
         }
     }
 
+    /// Skips a row whose agent would get only empty cells, and returns whether it did. A model would invent an answer.
+    pub(crate) fn try_skip_row(&mut self, task_id: TaskId) -> bool {
+        let job = &self.journal.job;
+        // Jobs with the first prompts must remain readable for older nodes.
+        if job.table().is_none() || job.prompts == PromptVersion::V1 {
+            return false;
+        }
+        let row = job
+            .tasks
+            .get(&task_id)
+            .filter(|task| task.node == Some(0) && !task.has_begun());
+        let cells = row.and_then(|task| task.item.as_ref()?.value.as_ref()?.as_object());
+        let is_blank = |cell: &Value| {
+            cell.as_str()
+                .map_or(cell.is_null(), |text| text.trim().is_empty())
+        };
+        let is_empty = cells.is_some_and(|cells| cells.values().all(is_blank));
+        if is_empty {
+            self.journal.emit(JobEvent::RowSkipped { task_id });
+            self.advance_nodes();
+        }
+        is_empty
+    }
+
     /// Pauses the job if its first rows have all failed for the same reason.
     pub(crate) fn pause_if_rows_fail(&mut self) {
         let job = &self.journal.job;
@@ -76,7 +101,7 @@ impl<B: MutantConfig> Lead<B> {
             .tasks
             .iter()
             .map(|task_id| &job.tasks[task_id])
-            .filter(|task| task.reused.is_none())
+            .filter(|task| task.reused.is_none() && task.status != TaskStatus::Skipped)
             .take(limit)
             .collect();
         if first
@@ -142,7 +167,7 @@ impl<B: MutantConfig> Lead<B> {
         let is_overtaken = later
             .any(|row| job.tasks[row].status == TaskStatus::Succeeded && job.tasks[row].reused.is_none());
         let attempt = job.tasks[&task_id].attempt as usize;
-        let left = rows.tasks.len() - rows.succeeded - rows.failed;
+        let left = rows.tasks.len() - rows.succeeded - rows.failed - rows.skipped;
         let is_persistent = rows.succeeded > 0 && attempt > 2 * left;
         let is_left_over = !has_other_work && (job.job_id.is_child() || is_overtaken || is_persistent)
             || is_overtaken && 2 * attempt > REQUEUED_ROWS_MAX;

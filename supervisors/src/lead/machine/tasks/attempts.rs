@@ -73,6 +73,9 @@ impl<B: MutantConfig> Lead<B> {
             if self.awaits_group(task_id) || self.supervisors.fatal.is_some() {
                 continue;
             }
+            if self.try_skip_row(task_id) {
+                continue;
+            }
             if self.journal.job.is_blocked(task_id) {
                 self.park(task_id);
                 continue;
