@@ -117,7 +117,9 @@ impl TableLoader<'_> {
         })?
         .load_table(&request, &filter.unwrap_or_default())?;
         if batches.rows == 0 {
-            return Err(invalid_table("the table has no rows below its header: add some, or set `--header none` if that row is data"));
+            return Err(invalid_table(
+                "the table has no rows below its header: add some, or set `--header none` if that row is data",
+            ));
         }
         let mut table = StoredTable {
             layout: layout(header, rows, role)?,
@@ -214,26 +216,29 @@ impl TableLoader<'_> {
 }
 
 fn table_request(rows: &RowsSpec, role: &ReadyRole) -> Result<TableRequest, UserError> {
-        let expected = expected_column(rows, &output_fields(role))?.map(|(_, column)| column.to_owned());
-        Ok(TableRequest {
-            columns: role
-                .spec
-                .columns
-                .iter()
-                .chain(&rows.key)
-                .cloned()
-                .chain(expected)
-                .collect(),
-            sheet: rows.sheet.clone(),
-            header: rows.header.clone(),
-            encoding: rows.encoding.clone(),
-            shows_all: role.spec.columns.is_empty(),
-        })
+    let expected = expected_column(rows, &output_fields(role))?.map(|(_, column)| column.to_owned());
+    Ok(TableRequest {
+        columns: role
+            .spec
+            .columns
+            .iter()
+            .chain(&rows.key)
+            .cloned()
+            .chain(expected)
+            .collect(),
+        sheet: rows.sheet.clone(),
+        header: rows.header.clone(),
+        encoding: rows.encoding.clone(),
+        shows_all: role.spec.columns.is_empty(),
+    })
 }
 
 /// Whether all cells that the agent would get are empty.
 fn is_empty(layout: &RowLayout, row: &TableRow) -> bool {
-    layout.shown.iter().all(|(_, column)| row.cell(*column).text().trim().is_empty())
+    layout
+        .shown
+        .iter()
+        .all(|(_, column)| row.cell(*column).text().trim().is_empty())
 }
 
 fn warn_about_images(layout: &mut RowLayout, rows: &[TableRow]) {

@@ -43,7 +43,9 @@ pub(super) fn read(
         .map_err(|error| source_error(&name, &error))?;
     let table = match extractor.filter(|_| bytes.starts_with(b"PK\x03\x04")) {
         Some(extractor) => workbook::read(extractor, bytes, request, filter),
-        None if bytes.starts_with(COMPOUND_FILE) => Err(unreadable("it has a password, or is in the XLS format")),
+        None if bytes.starts_with(COMPOUND_FILE) => {
+            Err(unreadable("it has a password, or is in the XLS format"))
+        }
         None if request.sheet.is_some() => Err(invalid_table("it is no XLSX file, so it has no sheets")),
         None => read_text(&name, bytes, request, filter),
     };

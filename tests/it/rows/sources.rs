@@ -69,7 +69,7 @@ fn answers_are_added_to_the_users_workbook() -> Result<(), XlsxError> {
         2
     );
     assert!(run(&team, "job fork label").ok().contains(read));
-    run(&team, "job verify").ok();
+    run(&team, "audit verify").ok();
     Ok(())
 }
 

@@ -87,7 +87,9 @@ pub(super) fn read(
     header.columns.truncate(used);
     header.warnings.extend(doubts.into_warnings());
     table.header = header;
-    table.settings.push(describe_header(&table.header, &header_rows, &names));
+    table
+        .settings
+        .push(describe_header(&table.header, &header_rows, &names));
     note_left_out(&mut table, header_rows.start as u64, "title row");
     note_left_out(&mut table, repeated, "repeated header");
     note_left_out(&mut table, number - data_rows.len() as u64, "excluded row");
@@ -100,7 +102,9 @@ pub(super) fn read(
 
 /// Returns the number of texts up to and including the last that is not blank.
 fn extent<'a>(mut texts: impl DoubleEndedIterator<Item = &'a str> + ExactSizeIterator) -> usize {
-    texts.rposition(|text| !text.trim().is_empty()).map_or(0, |last| last + 1)
+    texts
+        .rposition(|text| !text.trim().is_empty())
+        .map_or(0, |last| last + 1)
 }
 
 /// Describes where the header is, and how many columns are not named exactly as in its last row, `cells`.
@@ -108,8 +112,18 @@ fn describe_header(header: &TableHeader, rows: &Range<usize>, cells: &[TableCell
     if rows.is_empty() {
         return "no header".to_owned();
     }
-    let mut renamed = header.columns.iter().zip(cells).filter(|(column, cell)| column.name != cell.text());
-    let names = renamed.next().map(|(first, _)| format!(" with {}, such as `{:.40}`", count_with_noun(1 + renamed.count() as u64, "renamed column"), first.name));
+    let mut renamed = header
+        .columns
+        .iter()
+        .zip(cells)
+        .filter(|(column, cell)| column.name != cell.text());
+    let names = renamed.next().map(|(first, _)| {
+        format!(
+            " with {}, such as `{:.40}`",
+            count_with_noun(1 + renamed.count() as u64, "renamed column"),
+            first.name
+        )
+    });
     format!("header in {}{}", describe_rows(rows), names.unwrap_or_default())
 }
 

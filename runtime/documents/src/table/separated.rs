@@ -28,7 +28,11 @@ pub(super) fn read(name: &str, whole: &str, request: &TableRequest, filter: &Row
     let declared = declared_delimiter(whole);
     let text = &whole[declared.map_or(0, |(_, length)| length)..];
     let is_tsv = TableFormat::of(name) == Some(TableFormat::Tsv);
-    let guess = if is_tsv && declared.is_none() && text.contains('\t') { b'\t' } else { detect_delimiter(whole) };
+    let guess = if is_tsv && declared.is_none() && text.contains('\t') {
+        b'\t'
+    } else {
+        detect_delimiter(whole)
+    };
     let separator = choose_separator(text, guess, declared.is_some(), request);
     let read = |has_quotes| {
         let mut empty = 0;
@@ -42,7 +46,9 @@ pub(super) fn read(name: &str, whole: &str, request: &TableRequest, filter: &Row
         .inspect(|row| empty += u64::from(!has_text(row)));
         let mut table = grid::read(rows.filter(has_text), request, filter, |_| false)?.table;
         grid::note_left_out(&mut table, empty, "empty row");
-        table.settings.extend((!has_quotes).then(|| "quotation marks read as text".to_owned()));
+        table
+            .settings
+            .extend((!has_quotes).then(|| "quotation marks read as text".to_owned()));
         Ok(table)
     };
     // Many programs write TSV or single-column files without any quoting.
@@ -81,19 +87,36 @@ pub(super) fn read(name: &str, whole: &str, request: &TableRequest, filter: &Row
 
 /// Returns the separator that yields the earliest header with several columns.
 fn choose_separator(text: &str, guess: u8, is_declared: bool, request: &TableRequest) -> u8 {
-    let sample = |separator| rows(text, CsvDialect { separator, has_quotes: true }).filter(has_text).take(SAMPLE_ROWS);
+    let sample = |separator| {
+        rows(
+            text,
+            CsvDialect {
+                separator,
+                has_quotes: true,
+            },
+        )
+        .filter(has_text)
+        .take(SAMPLE_ROWS)
+    };
     let rank = |separator| {
         let (header, range) = find_header(&sample(separator).flatten().collect::<Vec<_>>(), request).ok()?;
         Some((header.columns.len() == 1, range.start))
     };
     let is_regular = |separator| {
-        let widths: BTreeSet<_> = sample(separator).map(|row| row.map_or(0, |cells| cells.len())).collect();
+        let widths: BTreeSet<_> = sample(separator)
+            .map(|row| row.map_or(0, |cells| cells.len()))
+            .collect();
         widths.len() == 1 && widths.first() > Some(&1)
     };
     let is_single = rank(guess).is_some_and(|(is_single, _)| is_single);
     let has_hint = !is_headerless(request) && (!request.columns.is_empty() || request.header.is_some());
-    let others = DELIMITERS.into_iter().filter(|other| !is_declared && (has_hint || is_single && is_regular(*other)));
-    let ranked = [guess].into_iter().chain(others).filter_map(|separator| Some((rank(separator)?, separator)));
+    let others = DELIMITERS
+        .into_iter()
+        .filter(|other| !is_declared && (has_hint || is_single && is_regular(*other)));
+    let ranked = [guess]
+        .into_iter()
+        .chain(others)
+        .filter_map(|separator| Some((rank(separator)?, separator)));
     match ranked.min_by_key(|(rank, _)| *rank) {
         Some(((true, _), _)) => NO_SEPARATOR,
         Some((_, separator)) => separator,

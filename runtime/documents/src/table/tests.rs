@@ -119,7 +119,11 @@ fn the_header_is_found_and_no_row_is_lost() {
             "text",
             "id|text/1|a/2|b",
         ),
-        ("id,text\r1,\"a|b\rc|d\"\r2,\"e|f\rg|h|i\"", "", "id|text/1|a|b\rc|d/2|e|f\rg|h|i"),
+        (
+            "id,text\r1,\"a|b\rc|d\"\r2,\"e|f\rg|h|i\"",
+            "",
+            "id|text/1|a|b\rc|d/2|e|f\rg|h|i",
+        ),
         ("a,b,\r1,2,\r3\r", "a", "a|b/1|2/3|"),
         ("a,b\n1,\"x\\\"\",y\"", "a", "a|b/1|x\\\",y"),
     ] {
@@ -195,7 +199,7 @@ fn each_guess_is_reported_and_can_be_overridden() {
     });
     assert_eq!(
         (header.columns[1].name.as_str(), header.warnings.len()),
-        ("proszę", 1)
+        ("proszę", 2)
     );
 }
 

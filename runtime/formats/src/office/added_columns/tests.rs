@@ -64,7 +64,7 @@ fn only_the_sheet_changes_and_its_filter_covers_the_answers() -> Result<(), Xlsx
     for part in [
         r#"<autoFilter ref="A2:C4""#,
         r#"<hyperlink ref="B3""#,
-        r#"<c s="1" r="C2""#,
+        r#"<c s="2" r="C2""#,
     ] {
         assert!(sheet.contains(part), "{part} in {sheet}");
     }
