@@ -19,7 +19,11 @@ def provider_settings(world: World) -> None:
     prepare(world, {}, "anthill: {fields: {story: string}}")
     world.write("rows.csv", "topic\nants")
     world.provider.answer = lambda _: '{"story": "Once."}'
-    for line, calls in [("", 1), ('models.options."mock/m".body.top_k = 5', 2), ("", 2)]:
+    for line, calls in [
+        ("", 1),
+        ('models.options."mock/m".body.top_k = 5', 2),
+        ("", 2),
+    ]:
         with (world.folder / "anthill.toml").open("a") as config:
             config.write(line + "\n")
         world.shell(COMMAND)
