@@ -131,13 +131,12 @@ impl TableLoader<'_> {
         };
         let mut bodies = batches.finish();
         check_keys(&table.layout, &bodies)?;
+        let empty = count_empty_rows(&table.layout, &bodies)?;
         if let Some(size) = rows.sample.filter(|size| *size < table.rows_in_file) {
             bodies = sample(&bodies, size, table.rows_in_file)?;
         }
-        let mut empty = 0;
         for body in &bodies {
             let rows = TableRow::all_in(body)?;
-            empty += rows.iter().filter(|row| is_empty(&table.layout, row)).count() as u64;
             if table.batches.is_empty() && !spec.uses_images() && role.is_model() {
                 warn_about_images(&mut table.layout, &rows);
             }
@@ -150,11 +149,11 @@ impl TableLoader<'_> {
             }
         }
         if empty == table.rows_in_file {
-            let names: Vec<&str> = table.layout.shown.iter().map(|(name, _)| name.as_str()).collect();
-            return Err(invalid_table(format!(
-                "`{:.200}` is empty in every row: name another column in the role, or set `--header`",
-                names.join("`, `")
-            )));
+            table
+                .layout
+                .header
+                .warnings
+                .push("no row runs, because the role's columns are empty in every row".to_owned());
         }
         let mut source = TableSource::default();
         source.description = describe(&table, &settings, &left_out, empty);
@@ -233,12 +232,18 @@ fn table_request(rows: &RowsSpec, role: &ReadyRole) -> Result<TableRequest, User
     })
 }
 
-/// Whether all cells that the agent would get are empty.
-fn is_empty(layout: &RowLayout, row: &TableRow) -> bool {
-    layout
-        .shown
+/// Counts the rows in which all cells that the agent would get are empty.
+fn count_empty_rows(layout: &RowLayout, bodies: &[Blob]) -> Result<u64, UserError> {
+    let is_empty = |row: &TableRow| {
+        layout
+            .shown
+            .iter()
+            .all(|(_, column)| row.cell(*column).text().trim().is_empty())
+    };
+    let counts = bodies
         .iter()
-        .all(|(_, column)| row.cell(*column).text().trim().is_empty())
+        .map(|body| Ok(TableRow::all_in(body)?.into_iter().filter(is_empty).count() as u64));
+    counts.sum()
 }
 
 fn warn_about_images(layout: &mut RowLayout, rows: &[TableRow]) {

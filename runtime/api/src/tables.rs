@@ -7,13 +7,13 @@ use axum::Json;
 use axum::http::header::X_CONTENT_TYPE_OPTIONS;
 use axum::response::{IntoResponse as _, Response};
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::extract::{CallerSession, InPath, InQuery};
 use crate::problem::Problem;
 use crate::redaction;
 use crate::route::Route;
-use crate::wire::{JobPath, OCTET_STREAM};
+use crate::wire::{JobPath, OCTET_STREAM, TaskPath};
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -27,6 +27,13 @@ struct BatchQuery {
 struct TableQuery {
     /// The file's format. Default: that of the job's output.
     format: Option<TableFormat>,
+}
+
+/// A person's correction of a task.
+#[derive(Serialize, JsonSchema)]
+struct TaskCorrection {
+    /// The right answer, followed by any comment in parentheses; null if there is none.
+    answer: Option<String>,
 }
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -47,6 +54,13 @@ pub(crate) fn routes() -> Vec<Route> {
         )
         .query::<TableQuery>()
         .returns_bytes(OCTET_STREAM),
+        Route::get(
+            "/v1/jobs/{job_id}/tasks/{task_id}/correction",
+            CallerRole::Developer,
+            "Read the answer that a person gave in a verdict on a task",
+            correction,
+        )
+        .returns::<TaskCorrection>(),
     ]
 }
 
@@ -56,6 +70,14 @@ async fn batch(
     InQuery(query): InQuery<BatchQuery>,
 ) -> Result<Json<BatchResults>, Problem> {
     Ok(Json(session.services.jobs.batch(at.job_id, query.batch).await?))
+}
+
+async fn correction(
+    session: CallerSession,
+    InPath(at): InPath<TaskPath>,
+) -> Result<Json<TaskCorrection>, Problem> {
+    let answer = session.services.jobs.correction(at.job_id, at.task_id).await?;
+    Ok(Json(TaskCorrection { answer }))
 }
 
 async fn table(

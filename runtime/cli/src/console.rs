@@ -105,8 +105,11 @@ impl Console {
 
     /// Writes bytes unchanged and flushes them.
     pub fn bytes(&mut self, bytes: &[u8]) -> Result<(), CommandFailure> {
-        self.out.write_all(bytes)?;
-        Ok(self.out.flush()?)
+        self.out.flush()?;
+        // `self.out` removes control characters unless it is a terminal.
+        let mut raw = CheckedStdout::open();
+        raw.write_all(bytes)?;
+        Ok(raw.flush()?)
     }
 
     /// Pretty-prints one JSON document.

@@ -54,6 +54,8 @@ pub struct OutputTarget {
     pub folder: PathBuf,
     /// The hash of the job's goal and inputs, with paths relative to the data directory.
     question_hash: Digest,
+    /// `question_hash` without the job's sheet, as earlier versions recorded it.
+    sheetless_hash: Digest,
     /// Like `question_hash`, but with absolute paths and the data directory's own path. It is stored in `result.json`.
     pub(crate) absolute_hash: Digest,
     /// The job's goal, or empty if it is unknown.
@@ -205,9 +207,14 @@ struct OutputRecord {
 
 impl OutputRecord {
     fn target_for_new_job(&self, spec: &JobSpec, bundle: &Bundle, out: Option<PathBuf>) -> OutputTarget {
+        let sheetless_hash = question_hash(spec, bundle, |path| record::relative_path(&self.data_dir, &path));
+        let sheet = spec.rows.as_ref().and_then(|rows| rows.sheet.as_ref());
         let mut target = OutputTarget {
             folder: PathBuf::new(),
-            question_hash: question_hash(spec, bundle, |path| record::relative_path(&self.data_dir, &path)),
+            question_hash: sheet.map_or(sheetless_hash, |sheet| {
+                Digest::of_parts([sheetless_hash.as_bytes().as_slice(), sheet.as_bytes()])
+            }),
+            sheetless_hash,
             absolute_hash: self.absolute_hash(spec, bundle),
             goal: spec.goal.clone(),
             inputs: spec.inputs.iter().map(|input| input.path.clone()).collect(),
@@ -234,6 +241,7 @@ impl OutputRecord {
         let mut target = OutputTarget {
             folder: PathBuf::new(),
             question_hash,
+            sheetless_hash: question_hash,
             absolute_hash: self.absolute_hash(spec, bundle),
             goal: String::new(),
             inputs: Vec::new(),
@@ -348,7 +356,7 @@ impl OutputRecord {
     /// Whether a job with a different goal or inputs writes to `folder`.
     fn is_taken(&self, folder: &Path, wanted: &OutputTarget) -> bool {
         let known = self.entry(folder);
-        known.is_some_and(|known| known.jobs.iter().any(|(_, other)| *other != wanted.question_hash))
+        known.is_some_and(|known| known.jobs.iter().any(|(_, other)| !wanted.is_for(*other)))
     }
 
     /// Returns the first of `NAME`, `NAME-2` and so on that has no conflicting files and is not taken by another job.
@@ -382,7 +390,7 @@ impl OutputRecord {
         let folder = self.entry(&target.folder);
         let written = folder.and_then(|folder| folder.contents.iter().find(|known| known.0 == content));
         match written {
-            Some((_, question)) if question.is_none_or(|of| of == target.question_hash) => Ok(()),
+            Some((_, question)) if question.is_none_or(|of| target.is_for(of)) => Ok(()),
             Some(_) => refused("it is the result of another job"),
             // The file is not in the record, for example because its data directory was deleted, so rely on
             // the report or brief in the output directory.
@@ -421,6 +429,11 @@ fn question_hash(spec: &JobSpec, bundle: &Bundle, seen: impl Fn(PathBuf) -> Path
 }
 
 impl OutputTarget {
+    /// Whether the job may replace the result of a job with this hash of its goal and inputs.
+    fn is_for(&self, question: Digest) -> bool {
+        [self.question_hash, self.sheetless_hash].contains(&question)
+    }
+
     /// Whether the directory has an unmodified brief that has this job's goal and cites only this job's inputs.
     fn has_matching_brief(&self) -> bool {
         let brief = results::unchanged_brief(&self.folder).filter(|brief| brief.question == self.goal);

@@ -1,20 +1,19 @@
 //! Corrections of a table's answers, recorded as `anthill job correct` records them.
 //!
-//! A verdict replaces the earlier one, and the API cannot read it back. So one form has all fields of a row, and the
-//! query parameter `saved` carries the recorded changes to the next form.
+//! A verdict replaces the earlier one, so one form has all fields of a row and starts from its earlier correction.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fmt;
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
-use anthill_contracts::job::rows::{BatchResults, RowResult};
+use anthill_contracts::job::rows::{BatchResults, RowResult, parse_correction};
 use anthill_contracts::job::task::TaskStatus;
 use maud::{Markup, html};
 use serde_json::{Value, json};
 
 use crate::api::Api;
-use crate::site::{FormFields, invalid_request, url_with_query};
+use crate::site::{FormFields, invalid_request};
 use crate::visit::Visit;
 use crate::widgets::{badge, select};
 
@@ -68,13 +67,19 @@ fn choices<'a>(batch: &'a BatchResults, row: &RowResult, field: usize) -> Vec<&'
 }
 
 /// Renders the form for the row that the query names.
-pub(crate) fn form(visit: &Visit, job_id: JobId, batch: &BatchResults, row: &RowResult) -> Markup {
-    let saved = FormFields::parse(visit.query.get("saved").as_bytes());
+pub(crate) async fn form(
+    visit: &Visit,
+    job_id: JobId,
+    batch: &BatchResults,
+    row: &RowResult,
+) -> Result<Markup, UserError> {
+    let earlier = earlier_correction(&visit.api, row).await?;
+    let saved = earlier.as_deref().and_then(parse_correction).unwrap_or_default();
     let fields = html! {
         input type="hidden" name="row" value=(visit.query.get("row"));
         @for (index, (field, cell)) in batch.layout.fields.iter().zip(&row.output).enumerate() {
             @let name = format!("field{index}");
-            @let value = saved.0.get(&name).map_or(cell.text(), String::as_str);
+            @let value = saved.iter().find(|(own, _)| *own == field.name()).map_or(cell.text(), |(_, text)| text);
             @let choices = choices(batch, row, index);
             @if !choices.is_empty() {
                 @let unlisted = Some(cell.text()).filter(|text| !choices.contains(text));
@@ -85,14 +90,24 @@ pub(crate) fn form(visit: &Visit, job_id: JobId, batch: &BatchResults, row: &Row
                 label { (field.name()) textarea name=(name) rows="2" { (value) } }
             }
         }
-        p.muted { "Replaces any earlier correction of this row, so set every field that is wrong. This job's table keeps the agent's answer." }
+        p.muted { "The next run has your answer. This job's table keeps the agent's." }
         div.answers {
             button.primary { "Save the correction" }
-            a.button href={ (visit.link_with_query(&visit.path, &[("row", ""), ("saved", "")])) "#" (visit.query.get("row")) } { "Close" }
-            @if !saved.0.is_empty() { (badge("corrected")) }
+            a.button href={ (visit.link_with_query(&visit.path, &[("row", "")])) "#" (visit.query.get("row")) } { "Close" }
+            @if earlier.is_some() { (badge("corrected")) }
         }
     };
-    visit.form(&format!("jobs/{job_id}/correct"), fields)
+    Ok(visit.form(&format!("jobs/{job_id}/correct"), fields))
+}
+
+async fn earlier_correction(api: &Api, row: &RowResult) -> Result<Option<String>, UserError> {
+    let Some((job_id, task_id)) = row.task else {
+        return Ok(None);
+    };
+    let response: Value = api
+        .get(&format!("jobs/{job_id}/tasks/{task_id}/correction"), &[])
+        .await?;
+    Ok(response["answer"].as_str().map(str::to_owned))
 }
 
 /// Records the fields that a form has changed. Returns the page to show next, and its notice.
@@ -107,24 +122,40 @@ pub(crate) async fn record(
     let row = batch.rows.get(position.index).ok_or_else(no_row)?;
     let (task_job, task_id) = row.task.ok_or_else(no_row)?;
     let mut changes = Vec::new();
-    let mut saved = BTreeMap::new();
     for (index, (field, before)) in batch.layout.fields.iter().zip(&row.output).enumerate() {
         let name = format!("field{index}");
         let text = form.get(&name).replace("\r\n", "\n");
         if form.0.contains_key(&name) && !text.split_whitespace().eq(before.text().split_whitespace()) {
             check(&batch, row, index, &text)?;
             changes.push(format!("{} = {}", field.name(), json!(text)));
-            saved.insert(name, text);
         }
     }
-    if changes.is_empty() {
+    if changes.is_empty() && earlier_correction(api, row).await?.is_none() {
         return Err(invalid_request(
             "every field has the agent's answer: change at least one",
         ));
     }
     let answer = changes.join(", ");
-    let verdict = json!({ "task_id": task_id, "rating": "bad", "answer": answer });
-    let response = api.post(&format!("jobs/{task_job}/verdict"), &verdict).await?;
+    let verdict = |task_id| match &*answer {
+        "" => json!({ "task_id": task_id, "rating": "good" }),
+        _ => json!({ "task_id": task_id, "rating": "bad", "answer": answer }),
+    };
+    let response = api
+        .post(&format!("jobs/{task_job}/verdict"), &verdict(task_id))
+        .await?;
+    let group = batch.layout.duplicate_group(row);
+    let equal = batch.rows.iter().filter(|other| {
+        group.is_some() && other.task != row.task && batch.layout.duplicate_group(other) == group
+    });
+    let equal: BTreeSet<_> = equal.filter_map(|other| other.task).collect();
+    for (job_id, task_id) in &equal {
+        api.post(&format!("jobs/{job_id}/verdict"), &verdict(*task_id))
+            .await?;
+    }
+    let back = format!("{}#correction", form.get("back"));
+    if answer.is_empty() {
+        return Ok((back, "The correction was withdrawn.".to_owned()));
+    }
     let effect = if response["lessons"][0]["revoked"] == true {
         "Its lesson was revoked or quarantined, so the row will run again."
     } else if row.status == TaskStatus::Succeeded {
@@ -132,25 +163,12 @@ pub(crate) async fn record(
     } else {
         "The row had failed, so it will run again with this as a lesson."
     };
-    let replaced = if response["withdrawn"][0].is_string() {
-        " It replaces the row's earlier correction: all other fields have the agent's answer."
-    } else {
+    let shared = if equal.is_empty() {
         ""
+    } else {
+        " Rows with the same cells and answer share it."
     };
-    let (path, query) = form.get("back").split_once('?').unwrap_or_default();
-    let mut query = FormFields::parse(query.as_bytes()).0;
-    query.insert(
-        "saved".to_owned(),
-        serde_urlencoded::to_string(saved).unwrap_or_default(),
-    );
-    let query: Vec<_> = query
-        .iter()
-        .map(|(name, value)| (name.as_str(), value.as_str()))
-        .collect();
-    Ok((
-        format!("{}#correction", url_with_query(path, &query)),
-        format!("Recorded {answer}. {effect}{replaced}"),
-    ))
+    Ok((back, format!("Recorded {answer}. {effect}{shared}")))
 }
 
 /// Fails if `text` is not of a field's type.

@@ -74,7 +74,18 @@ impl TableWriter {
         names: Vec<String>,
     ) -> Self {
         let inputs = header.columns.len();
-        let added = names.iter().skip(inputs).cloned().collect();
+        // The names in a formatted table must differ in more than case. Names are trimmed when they are read.
+        let is_taken = |name: &str| {
+            header
+                .columns
+                .iter()
+                .any(|column| column.name.to_lowercase() == name.to_lowercase())
+        };
+        let added = names
+            .iter()
+            .skip(inputs)
+            .map(|name| [name.as_str(), if is_taken(name) { " " } else { "" }].concat())
+            .collect();
         Self {
             file: TableFile::Input(AddedColumns::new(file, placement, added), inputs),
             bytes: Vec::new(),

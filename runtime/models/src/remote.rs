@@ -251,12 +251,17 @@ impl ModelProvider for RemoteProvider {
         self.catalog.facts(model).options.vision == Some(true)
     }
 
-    fn added_fields(&self, model: &ModelName) -> Option<String> {
-        let bodies = [&self.config.body, &self.catalog.facts(model).options.body];
-        bodies
-            .iter()
-            .any(|body| !body.is_empty())
-            .then(|| serde_json::json!(bodies).to_string())
+    fn request_settings(&self, model: &ModelName) -> Option<serde_json::Value> {
+        let config = &self.config;
+        let options = self.catalog.facts(model).options.clone();
+        let mut body = config.body.clone();
+        body.extend(options.body);
+        Some(serde_json::json!({
+            "body": body,
+            "address": [config.kind, config.base_url, config.query, options.query],
+            "headers": [config.headers, options.headers],
+            "output": [config.structured_output, options.output_tokens_max],
+        }))
     }
 
     fn api(&self, model: &ModelName) -> Option<ModelApi> {

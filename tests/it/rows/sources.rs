@@ -29,7 +29,7 @@ fn tickets() -> Result<Team, XlsxError> {
     let sheet = workbook.add_worksheet().set_name("Tickets")?;
     sheet.write(0, 0, "Tickets of March")?;
     sheet.write_row(2, 0, ["text", "due", "hours"])?;
-    sheet.write_column(3, 0, ["first", "second", "third", "Total"])?;
+    sheet.write_column(3, 0, ["first", "third", "third", "Total"])?;
     sheet.write_with_format(3, 1, 45_019, &Format::new().set_num_format_index(14))?;
     sheet.write_url(4, 1, "https://example.com/2")?;
     sheet.write_column(3, 2, [1, 2, 3, 6])?;
@@ -49,11 +49,13 @@ fn answers_are_added_to_the_users_workbook() -> Result<(), XlsxError> {
     let team = tickets()?;
     let plan = run(&team, &RUN_XLSX.replace("run", "plan")).stderr();
     assert!(
-        plan.contains("`--skip-rows 4`") && plan.contains("`--skip-rows hidden`"),
+        plan.contains("row 4 (row 7 of the sheet)")
+            && plan.contains("`--skip-rows 4`")
+            && plan.contains("`--skip-rows hidden`"),
         "{plan}"
     );
-    let summary = run(&team, &format!("{RUN_XLSX} --skip-rows last,hidden")).ok();
-    let read = "2 rows, sheet `Tickets`, header in row 2; left out 1 title row, 2 excluded rows, 1 empty row, the sheet `Months`";
+    let summary = run(&team, &format!("{RUN_XLSX} --skip-rows last --skip-rows hidden")).ok();
+    let read = "2 rows, sheet `Tickets`, header in row 2 (from row 3 of the sheet); left out 1 title row, 2 excluded rows, 1 empty row, the sheet `Months`";
     assert!(summary.contains(read), "{summary}");
     let sheet = part(&team, OUTPUT, "xl/worksheets/sheet1.xml");
     assert!(
@@ -106,6 +108,11 @@ fn a_role_without_columns_must_choose_between_tables() -> Result<(), XlsxError> 
     let refused = run(&team, RUN_XLSX);
     assert!(refused.exit() == Some(2) && refused.stderr().contains("`--sheet`"));
     assert_eq!(calls(&team, &format!("{RUN_XLSX} --sheet Sheet1 --header 2")), 2);
+    assert!(
+        run(&team, &format!("{RUN_XLSX} --sheet Sheet2"))
+            .ok()
+            .contains("label-2")
+    );
     Ok(())
 }
 
@@ -165,7 +172,7 @@ fn empty_rows_are_skipped_and_counted() {
         );
     }
     let team = table("id,text\n1,\n", echo);
-    assert!(run(&team, RUN).stderr().contains("`text` is empty in every row"));
+    assert!(run(&team, RUN).stderr().contains("are empty in every row"));
 }
 
 #[test]
@@ -192,4 +199,43 @@ fn a_daemon_returns_the_workbook_to_its_tenant() -> Result<(), XlsxError> {
     let sheet = part(&Team { model, place }, OUTPUT, "xl/worksheets/sheet1.xml");
     assert!(sheet.contains("<hyperlink ") && sheet.contains(r#""D6""#) && !sheet.contains(r#""D7""#));
     Ok(())
+}
+
+#[test]
+fn redirected_output_keeps_its_bytes() -> Result<(), XlsxError> {
+    let team = tickets()?;
+    run(&team, RUN_XLSX).ok();
+    crate::manual::follow(
+        &team.place,
+        "anthill job rows label --config anthill.toml > copy.xlsx",
+    );
+    let [copy, written] =
+        ["copy.xlsx", OUTPUT].map(|file| std::fs::read(team.place.path(file)).expect("a file"));
+    assert!(copy == written);
+    Ok(())
+}
+
+#[test]
+fn equal_rows_share_a_correction_and_a_skipped_row_takes_none() {
+    let team = table("id,text\n1,bike\n2,bike\n3,bike\n4,\n", echo);
+    run(&team, RUN).ok();
+    team.place
+        .write("fixed.csv", "id,label\n1,bike\n2,other\n3,bike\n4,other\n");
+    let warnings = run(&team, "job correct label fixed.csv --key id --reviewed").stderr();
+    assert!(
+        warnings.contains("2 other rows") && warnings.contains("1 answer ignored"),
+        "{warnings}"
+    );
+    assert_eq!(calls(&team, RUN), 0);
+    assert_eq!(output(&team).matches("bike,other").count(), 3);
+}
+
+#[test]
+fn a_job_file_may_give_the_header_as_a_number() {
+    let team = table("May\ntext\na\n", echo);
+    team.place.write(
+        "job.toml",
+        "name = 'label'\nbundle = 'label.md'\nmodel = 'fake/m'\nrows = { path = 't.csv', header = 2 }",
+    );
+    assert_eq!(calls(&team, "run job.toml"), 1);
 }

@@ -101,7 +101,7 @@ fn filters_and_pages_reach_every_batch() {
 
 #[test]
 fn later_run_keeps_corrected_cells() {
-    let console = Console::start("My PIN is blocked.,cards\nHello.,other\n");
+    let console = Console::start("My PIN is blocked.,cards\nMy PIN is blocked.,cards\nHello.,other\n");
     for (fields, message) in [
         ("field0=sales", "expected one of cards, other"),
         ("field1=maybe", "expected one of true, false"),
@@ -110,9 +110,13 @@ fn later_run_keeps_corrected_cells() {
     ] {
         assert!(console.correct(fields).text().contains(message), "{fields}");
     }
-    let reply = console.correct("field0=cards&field1=false&field2=1");
-    let (_, query) = header(&reply, "location").split_once('?').expect("a query");
-    let page = console.page(query.trim_end_matches("#correction"));
+    let is_corrected = || console.page("row=0-0").contains(">corrected<");
+    console.correct("field0=cards&field1=false&field2=1");
+    assert!(is_corrected());
+    console.correct("field0=other&field1=false&field2=1");
+    assert!(!is_corrected());
+    console.correct("field0=cards&field1=false&field2=1");
+    let page = console.page("row=0-0");
     assert!(
         page.contains("value=\"cards\" selected") && page.contains(">corrected<"),
         "{page}"
@@ -121,7 +125,10 @@ fn later_run_keeps_corrected_cells() {
     let calls = console.model.calls().len();
     let output = console.run();
     assert!(
-        output.contains("blocked.,cards,cards,true,2.5,true,succeeded"),
+        output
+            .matches("blocked.,cards,cards,true,2.5,true,succeeded")
+            .count()
+            == 2,
         "{output}"
     );
     assert_eq!(console.model.calls().len(), calls);

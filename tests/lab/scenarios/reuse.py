@@ -22,7 +22,7 @@ def provider_settings(world: World) -> None:
     for line, calls in [
         ("", 1),
         ('models.options."mock/m".body.top_k = 5', 2),
-        ("", 2),
+        ("", 2), ('models.options."mock/m".headers.x-mode = "slow"', 3),
     ]:
         with (world.folder / "anthill.toml").open("a") as config:
             config.write(line + "\n")
@@ -30,4 +30,14 @@ def provider_settings(world: World) -> None:
         assert len(world.provider.requests) == calls
 
 
-SCENARIOS: list[Scenario] = [sampled_rows, provider_settings]
+def sampling_provider(world: World) -> None:
+    prepare(world, {}, "anthill: {fields: {story: string}}")
+    world.write("rows.csv", "topic" + "\nants" * 100)
+    world.provider.answer = lambda _: '{"story": "Once."}'
+    with (world.folder / "anthill.toml").open("a") as config:
+        config.write('models.options."mock/m".body.temperature = 1.0\n')
+    world.shell(COMMAND)
+    assert len(world.provider.requests) == 100
+
+
+SCENARIOS: list[Scenario] = [sampled_rows, provider_settings, sampling_provider]

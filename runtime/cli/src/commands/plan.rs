@@ -84,11 +84,12 @@ async fn compute_forecast(setting: &CommandContext, mut spec: JobSpec) -> Result
         is_shadow: false,
     }
     .load(&mut spec)?;
-    if let Some(table) = spec.table() {
-        crate::notices::notice(&format!(
-            "table: {}",
-            describe_table(table, files.source.as_ref())
-        ));
+    for line in spec
+        .table()
+        .into_iter()
+        .flat_map(|table| describe_table(table, files.source.as_ref()))
+    {
+        crate::notices::notice(&format!("table: {line}"));
     }
     if !has_choices(&spec, roles.bundle()) {
         return Ok(forecast::forecast_job(&spec, &roles, &listing, &*models)?);

@@ -8,7 +8,7 @@ use anthill_contracts::job::spec::{InputSpec, JobSpec};
 use anthill_contracts::job::table_source::SKIP_ROWS_LABEL;
 use anthill_contracts::job::web::{WEB_LABEL, WEB_TOOLS};
 use anthill_documents::{FolderSources, SourceLimits};
-use clap::{Arg, ArgMatches, Args, Command, FromArgMatches as _};
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches as _};
 
 use crate::{config, display, notices};
 
@@ -42,15 +42,20 @@ pub(super) fn add_job_flags(command: Command) -> Command {
         Arg::new(SKIP_ROWS)
             .long(SKIP_ROWS)
             .value_name("LIST")
+            .action(ArgAction::Append)
             .help_heading("Rows")
             .help(help),
     )
 }
 
 pub(super) fn job_labels(matches: &ArgMatches) -> Result<Vec<(String, String)>, clap::Error> {
-    let skipped = matches
-        .get_one::<String>(SKIP_ROWS)
-        .map(|list| (SKIP_ROWS_LABEL.to_owned(), list.clone()));
+    let lists = matches.get_many::<String>(SKIP_ROWS);
+    let skipped = lists.map(|lists| {
+        (
+            SKIP_ROWS_LABEL.to_owned(),
+            lists.cloned().collect::<Vec<_>>().join(","),
+        )
+    });
     Ok(JobSwitches::from_arg_matches(matches)?
         .labels()
         .chain(skipped)

@@ -52,8 +52,8 @@ impl ModelProvider for FaultInjectingProvider {
         self.provider.has_vision(model)
     }
 
-    fn added_fields(&self, model: &ModelName) -> Option<String> {
-        self.provider.added_fields(model)
+    fn request_settings(&self, model: &ModelName) -> Option<Value> {
+        self.provider.request_settings(model)
     }
 
     fn price(&self, model: &ModelName) -> Option<Price> {

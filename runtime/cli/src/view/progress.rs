@@ -345,11 +345,13 @@ impl ProgressTracker {
                 | ProgressNote::Replanned { .. } => false,
                 _ => true,
             });
-            notes.extend(
-                frame.spec().and_then(|spec| spec.table()).map(|table| {
-                    ProgressNote::Table(super::rows::describe_table(table, frame.table_source()))
-                }),
-            );
+            if let Some(table) = frame.spec().and_then(|spec| spec.table()) {
+                notes.extend(
+                    super::rows::describe_table(table, frame.table_source())
+                        .into_iter()
+                        .map(ProgressNote::Table),
+                );
+            }
             notes
                 .extend((rows.five_percent_steps() > before).then(|| ProgressNote::Rows(rows, self.spent())));
         }

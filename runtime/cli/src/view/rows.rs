@@ -115,27 +115,26 @@ pub(crate) fn describe_escapes(cells: u64) -> Option<String> {
 }
 
 /// Describes how a table was parsed, so that the user can spot a wrongly guessed format or header.
-pub(crate) fn describe_table(table: &StoredTable, source: Option<&TableSource>) -> String {
+pub(crate) fn describe_table(table: &StoredTable, source: Option<&TableSource>) -> Vec<String> {
     let names: Vec<_> = table
         .layout
         .shown
         .iter()
         .map(|(name, _)| display::sanitize_line(name))
         .collect();
-    let warnings: String = table
+    let warnings = table
         .layout
         .header
         .warnings
         .iter()
-        .flat_map(|warning| ["; ", warning])
-        .collect();
-    format!(
-        "{}; the agent gets {}{}",
+        .map(|warning| format!("warning: {}", display::sanitize_line(warning)));
+    let read = format!(
+        "{}; the agent gets {}",
         source.map_or_else(
             || count_with_noun(table.rows_in_file, "row"),
             |source| display::sanitize_line(&source.description).into_owned()
         ),
         display::shorten(&names.join(", "), 200),
-        display::sanitize_line(&warnings)
-    )
+    );
+    [read].into_iter().chain(warnings).collect()
 }

@@ -94,7 +94,7 @@ async fn find_rows(
                     return Ok(page);
                 }
                 if corrected == Some(position) && can_correct(visit, row) {
-                    page.form = Some((position, corrections::form(visit, job.job_id, &batch, row)));
+                    page.form = Some((position, corrections::form(visit, job.job_id, &batch, row).await?));
                 }
                 page.rows.push((position, row.clone()));
             }
@@ -145,7 +145,7 @@ fn rows_table(visit: &Visit, layout: &RowLayout, page: &RowPage) -> Markup {
             td {
                 (badge(cells[status].text()))
                 @if form.is_none() && can_correct(visit, row) {
-                    " " a href={ (visit.link_with_query(&visit.path, &[("row", &id), ("saved", "")])) "#correction" } { "Edit" }
+                    " " a href={ (visit.link_with_query(&visit.path, &[("row", &id)])) "#correction" } { "Edit" }
                 }
                 @if let Some(error) = &row.error { div.muted { (shorten(error, PREVIEW_CHARS_MAX)) } }
             }

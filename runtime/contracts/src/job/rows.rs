@@ -39,6 +39,8 @@ pub struct RowsSpec {
     /// The sheet of a workbook. Default: the one with the role's columns.
     pub sheet: Option<String>,
     /// The header's row, such as `"3"`, or its two rows, such as `"1-2"`, or `"none"`. Empty rows do not count. Default: detected.
+    #[serde(deserialize_with = "text_or_number")]
+    #[schemars(with = "Option<String>")]
     pub header: Option<String>,
     /// The encoding of a text file, such as `windows-1250`. Default: detected.
     pub encoding: Option<String>,
@@ -62,6 +64,25 @@ impl RowsSpec {
         format!(
             "`{tool}` writes, so a second run must recognize each row: name the column that identifies it with `--key COLUMN`, or `rows.key` in the job"
         )
+    }
+}
+
+fn text_or_number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    let value = Option::<serde_json::Value>::deserialize(deserializer)?;
+    Ok(value.map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
+}
+
+/// Splits a correction of the form `name = "text", other = "text"` into its fields. Ignores what follows the last one.
+pub fn parse_correction(mut correction: &str) -> Option<Vec<(&str, String)>> {
+    let mut fields = Vec::new();
+    loop {
+        let (name, rest) = correction.split_once(" = ")?;
+        let mut texts = serde_json::Deserializer::from_str(rest).into_iter::<String>();
+        fields.push((name, texts.next()?.ok()?));
+        match rest[texts.byte_offset()..].strip_prefix(", ") {
+            Some(more) => correction = more,
+            None => return Some(fields),
+        }
     }
 }
 
@@ -215,6 +236,18 @@ impl RowLayout {
             names.push(name);
         }
         names
+    }
+
+    /// Returns a hash that rows have in common if a later run may give them the result of any one of them, so that they
+    /// must be corrected together. Rows with a key have none.
+    pub fn duplicate_group(&self, row: &RowResult) -> Option<Digest> {
+        let cells = self
+            .shown
+            .iter()
+            .filter_map(|(_, column)| row.cells.get(*column))
+            .chain(&row.output);
+        (self.key.is_none() && row.status == TaskStatus::Succeeded)
+            .then(|| Digest::of_parts(cells.map(|cell| cell.text().as_bytes())))
     }
 
     /// Returns the cells of a result, in the order of [`Self::names`].

@@ -106,7 +106,7 @@ pub struct SheetLayout {
     pub hidden_rows: Vec<u32>,
     /// The first column after all values.
     pub width: u32,
-    /// The last row and last column of each merged range and each table that extends beyond the values.
+    /// The last row and last column of each merged range, table and array formula that extends beyond the values.
     pub overhangs: Vec<(u32, u32)>,
     /// The header row, last row and last column of each range that is formatted as a table. The header row is missing if the
     /// table cannot get more columns.

@@ -545,8 +545,8 @@ pub trait ModelProvider: Send + Sync {
         true
     }
 
-    /// Returns the fields that the configuration adds to each request for a model, if there are any.
-    fn added_fields(&self, _model: &ModelName) -> Option<String> {
+    /// Returns the configured settings that change each request for a model. `body` has the fields that they add.
+    fn request_settings(&self, _model: &ModelName) -> Option<Value> {
         None
     }
 

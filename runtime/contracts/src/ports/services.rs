@@ -247,6 +247,11 @@ pub trait JobReads: Send + Sync {
         Box::pin(async move { Err(table::invalid_table(format!("{job_id} has no batch {batch}"))) })
     }
 
+    /// Returns the answer that a person gave in a verdict on one of the job's tasks, unless it was withdrawn or revoked.
+    fn correction(&self, _job_id: JobId, _task_id: TaskId) -> PortFuture<'_, Option<String>> {
+        Box::pin(async { Ok(None) })
+    }
+
     /// Returns the task restarts of the job and of its child jobs.
     fn restarts(&self, _job_id: JobId) -> PortFuture<'_, JobRestarts> {
         Box::pin(async { Ok(JobRestarts::default()) })

@@ -1,6 +1,7 @@
 //! Warnings about rows that may not be data, and about headers that may not mean what they seem to.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use anthill_contracts::job::table::{TableCell, TableHeader, TableRequest};
 use anthill_text::humanize::count_with_noun;
@@ -40,16 +41,33 @@ const LISTED_MAX: usize = 10;
 /// Maximum length of a unit, in characters.
 const UNIT_CHARS_MAX: usize = 16;
 
+/// A row of a table.
+#[derive(Clone, Copy)]
+pub(super) struct RowName {
+    pub(super) number: u64,
+    /// Its index in a workbook's sheet.
+    pub(super) in_sheet: Option<u32>,
+}
+
+impl fmt::Display for RowName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "row {}", self.number)?;
+        self.in_sheet.map_or(Ok(()), |index| {
+            write!(f, " (row {} of the sheet)", u64::from(index) + 1)
+        })
+    }
+}
+
 /// Collects the warnings about a table's rows.
 #[derive(Default)]
 pub(super) struct RowDoubts {
     /// The first row of each kind of doubt.
-    first: BTreeMap<&'static str, u64>,
+    first: BTreeMap<&'static str, RowName>,
     starts_with_units: bool,
-    totals: Vec<u64>,
+    totals: Vec<RowName>,
     hidden: u64,
-    /// The first and last of the rows with a single value, and the number of such rows.
-    single: Option<(u64, u64, u64)>,
+    /// The first and last of the rows that have only a note, and the number of such rows.
+    notes: Option<(RowName, u64, u64)>,
     widest: usize,
     rows: u64,
     last: u64,
@@ -64,28 +82,25 @@ impl RowDoubts {
         }
     }
 
-    pub(super) fn note(&mut self, doubt: &'static str, number: u64) {
-        self.first.entry(doubt).or_insert(number);
+    pub(super) fn note(&mut self, doubt: &'static str, row: RowName) {
+        self.first.entry(doubt).or_insert(row);
     }
 
     /// Checks a row of a table that uses `width` columns so far.
-    pub(super) fn check(&mut self, number: u64, cells: &[TableCell], width: usize, is_hidden: bool) {
+    pub(super) fn check(&mut self, row: RowName, cells: &[TableCell], width: usize, is_hidden: bool) {
         if cells.len() < width {
             self.note(
                 "has fewer cells than the header, perhaps because of a line break outside quotes",
-                number,
+                row,
             );
         }
         if cells.contains(&TableCell::Missing) {
-            self.note(
-                "has a formula without a value, which the agent does not get",
-                number,
-            );
+            self.note("has a formula without a value in a column that the role does not read; saving the file in a spreadsheet calculates it", row);
         }
-        if number == 1 && self.starts_with_units {
+        if row.number == 1 && self.starts_with_units {
             self.note(
-                "looks like a line of units; `--skip-rows 1` leaves it out",
-                number,
+                "looks like a line of units; to leave it out, add `--skip-rows 1`",
+                row,
             );
         }
         let values: Vec<&str> = cells
@@ -94,49 +109,48 @@ impl RowDoubts {
             .filter(|text| !text.is_empty())
             .collect();
         if is_total(&values) && self.totals.len() < LISTED_MAX {
-            self.totals.push(number);
-        } else if values.len() == 1 {
-            let (first, _, count) = self.single.unwrap_or((number, number, 0));
-            self.single = Some((first, number, count + 1));
+            self.totals.push(row);
+        } else if matches!(values[..], [only] if !is_number(only)) {
+            let (first, _, count) = self.notes.unwrap_or((row, 0, 0));
+            self.notes = Some((first, row.number, count + 1));
         }
         self.hidden += u64::from(is_hidden);
         self.widest = self.widest.max(values.len());
         self.rows += 1;
-        self.last = number;
+        self.last = row.number;
     }
 
     pub(super) fn into_warnings(self) -> Vec<String> {
         let mut warnings: Vec<_> = self
             .first
             .iter()
-            .map(|(doubt, row)| format!("row {row} {doubt}"))
+            .map(|(doubt, row)| format!("{row} {doubt}"))
             .collect();
         if let Some(first) = self.totals.first() {
-            let all: Vec<_> = self.totals.iter().map(u64::to_string).collect();
+            let all: Vec<_> = self.totals.iter().map(|row| row.number.to_string()).collect();
             warnings.push(format!(
-                "row {first} looks like a line of totals; `--skip-rows {}` leaves such rows out",
+                "{first} looks like a line of totals; to leave out such rows, add `--skip-rows {}`",
                 all.join(",")
             ));
         }
-        if let Some((first, last, count)) = self.single
+        if let Some((first, last, count)) = self.notes
             && last == self.last
-            && last - first + 1 == count
+            && last - first.number + 1 == count
             && self.widest > 1
             && 2 * count <= self.rows
         {
             let rows = if count == 1 {
-                first.to_string()
+                last.to_string()
             } else {
-                format!("{first}-{last}")
+                format!("{}-{last}", first.number)
             };
             warnings.push(format!(
-                "the table ends with {} of one value, perhaps a footer; `--skip-rows {rows}` leaves it out",
-                count_with_noun(count, "row")
+                "{first} may start a footer; to leave that out, add `--skip-rows {rows}`"
             ));
         }
         if self.hidden > 0 {
             warnings.push(format!(
-                "the job includes {}; `--skip-rows hidden` leaves such rows out",
+                "the job includes {}; to leave out such rows, add `--skip-rows hidden`",
                 count_with_noun(self.hidden, "hidden or filtered row")
             ));
         }
@@ -144,14 +158,11 @@ impl RowDoubts {
     }
 }
 
-/// Whether a row has a label such as `Total` or `North total`, and otherwise only numbers.
+/// Whether a row starts with a label such as `Total` or `North total`, and has a number.
 fn is_total(values: &[&str]) -> bool {
-    let mut texts = values.iter().filter(|text| !is_number(text));
-    let (Some(label), None) = (texts.next(), texts.next()) else {
-        return false;
-    };
+    let label = values.iter().find(|text| !is_number(text)).unwrap_or(&"");
     let label = label.trim_end_matches([':', ' ']).to_lowercase();
-    values.len() > 1
+    values.iter().any(|text| is_number(text))
         && (TOTALS.contains(&&*label) || label.ends_with(" total") && label.split(' ').count() <= 3)
 }
 

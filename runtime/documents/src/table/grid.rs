@@ -4,11 +4,11 @@ use std::ops::Range;
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::table::{TableCell, TableHeader, TableRequest, TableRow, invalid_table};
-use anthill_contracts::job::table_source::{LoadedTable, RowFilter};
+use anthill_contracts::job::table_source::{LoadedTable, RowFilter, SheetLayout};
 use anthill_text::humanize::count_with_noun;
 
 use super::columns::{describe_rows, find_header, numbered_columns};
-use super::doubts::{self, RowDoubts};
+use super::doubts::{self, RowDoubts, RowName};
 use crate::parse::header::SAMPLE_ROWS;
 
 /// A table, and the indices of its rows among the non-empty rows of its source.
@@ -18,12 +18,12 @@ pub(super) struct Grid {
     pub(super) data_rows: Vec<usize>,
 }
 
-/// Builds a table from non-empty rows that start with optional titles and a header. `is_hidden` takes a row's index.
+/// Builds a table from non-empty rows that start with optional titles and a header. `sheet` is the sheet that has them, if any.
 pub(super) fn read(
     mut rows: impl Iterator<Item = Result<Vec<TableCell>, UserError>>,
     request: &TableRequest,
     filter: &RowFilter,
-    is_hidden: impl Fn(usize) -> bool,
+    sheet: Option<&SheetLayout>,
 ) -> Result<Grid, UserError> {
     let mut first: Vec<_> = rows.by_ref().take(SAMPLE_ROWS).collect::<Result<_, _>>()?;
     let (mut header, header_rows) = find_header(&first, request)?;
@@ -48,21 +48,26 @@ pub(super) fn read(
         .peekable();
     while let Some((index, cells)) = rows.next() {
         let mut cells = cells?;
+        let (in_sheet, is_hidden) = locate(sheet, index);
+        let row = RowName {
+            number: number + 1,
+            in_sheet,
+        };
         if cells == names && names.len() > 1 {
-            doubts.note("follows a repeated header, which was left out", number + 1);
+            doubts.note("follows a repeated header, which was left out", row);
             repeated += 1;
             continue;
         }
         number += 1;
-        if filter.skips(number, is_hidden(index), rows.peek().is_none()) {
+        if filter.skips(number, is_hidden, rows.peek().is_none()) {
             continue;
         }
-        doubts.check(number, &cells, used, is_hidden(index));
+        doubts.check(row, &cells, used, is_hidden);
         if (0..cells.len()).any(|column| {
             cells[column] == TableCell::Missing && (request.shows_all || wanted.contains(&column))
         }) {
             return Err(invalid_table(format!(
-                "row {number} has a formula without a value: open the file in a spreadsheet and save it, or add `--skip-rows {number}`"
+                "{row} has a formula without a value: open the file in a spreadsheet and save it, or add `--skip-rows {number}`"
             )));
         }
         used = used.max(extent(cells.iter().map(TableCell::text)));
@@ -70,7 +75,7 @@ pub(super) fn read(
             header.columns = numbered_columns(used);
         } else if used > header.columns.len() {
             return Err(invalid_table(format!(
-                "row {number} (`{:.40}`) has {used} cells, but the header has {}: put cells that contain the separator in quotes, with no space before them; or set `--header`, or add `--skip-rows {number}`",
+                "{row} (`{:.40}`) has {used} cells, but the header has {}: put cells that contain the separator in quotes, with no space before them; or set `--header`, or add `--skip-rows {number}`",
                 cells[0].text(),
                 header.columns.len()
             )));
@@ -89,7 +94,7 @@ pub(super) fn read(
     table.header = header;
     table
         .settings
-        .push(describe_header(&table.header, &header_rows, &names));
+        .push(describe_header(&table.header, &header_rows, &names, sheet));
     note_left_out(&mut table, header_rows.start as u64, "title row");
     note_left_out(&mut table, repeated, "repeated header");
     note_left_out(&mut table, number - data_rows.len() as u64, "excluded row");
@@ -100,6 +105,17 @@ pub(super) fn read(
     })
 }
 
+/// Returns a row's index in its sheet, and whether it is hidden there.
+fn locate(sheet: Option<&SheetLayout>, index: usize) -> (Option<u32>, bool) {
+    let row = sheet.and_then(|sheet| sheet.rows.get(index).copied());
+    (
+        row,
+        sheet
+            .zip(row)
+            .is_some_and(|(sheet, row)| sheet.hidden_rows.binary_search(&row).is_ok()),
+    )
+}
+
 /// Returns the number of texts up to and including the last that is not blank.
 fn extent<'a>(mut texts: impl DoubleEndedIterator<Item = &'a str> + ExactSizeIterator) -> usize {
     texts
@@ -108,7 +124,12 @@ fn extent<'a>(mut texts: impl DoubleEndedIterator<Item = &'a str> + ExactSizeIte
 }
 
 /// Describes where the header is, and how many columns are not named exactly as in its last row, `cells`.
-fn describe_header(header: &TableHeader, rows: &Range<usize>, cells: &[TableCell]) -> String {
+fn describe_header(
+    header: &TableHeader,
+    rows: &Range<usize>,
+    cells: &[TableCell],
+    sheet: Option<&SheetLayout>,
+) -> String {
     if rows.is_empty() {
         return "no header".to_owned();
     }
@@ -124,7 +145,16 @@ fn describe_header(header: &TableHeader, rows: &Range<usize>, cells: &[TableCell
             first.name
         )
     });
-    format!("header in {}{}", describe_rows(rows), names.unwrap_or_default())
+    let moved = locate(sheet, rows.start)
+        .0
+        .filter(|row| *row as usize != rows.start);
+    let place = moved.map(|row| format!(" (from row {} of the sheet)", u64::from(row) + 1));
+    format!(
+        "header in {}{}{}",
+        describe_rows(rows),
+        place.unwrap_or_default(),
+        names.unwrap_or_default()
+    )
 }
 
 pub(super) fn note_left_out(table: &mut LoadedTable, count: u64, noun: &str) {

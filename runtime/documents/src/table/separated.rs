@@ -36,6 +36,8 @@ pub(super) fn read(name: &str, whole: &str, request: &TableRequest, filter: &Row
     let separator = choose_separator(text, guess, declared.is_some(), request);
     let read = |has_quotes| {
         let mut empty = 0;
+        let mut has_started = false;
+        // With one column, an empty cell is a missing value whose row must keep its place.
         let rows = rows(
             text,
             CsvDialect {
@@ -43,8 +45,13 @@ pub(super) fn read(name: &str, whole: &str, request: &TableRequest, filter: &Row
                 has_quotes,
             },
         )
-        .inspect(|row| empty += u64::from(!has_text(row)));
-        let mut table = grid::read(rows.filter(has_text), request, filter, |_| false)?.table;
+        .filter(|row| {
+            let is_kept = has_text(row) || has_started && separator == NO_SEPARATOR;
+            has_started |= is_kept;
+            empty += u64::from(!is_kept);
+            is_kept
+        });
+        let mut table = grid::read(rows, request, filter, None)?.table;
         grid::note_left_out(&mut table, empty, "empty row");
         table
             .settings

@@ -124,6 +124,7 @@ fn the_header_is_found_and_no_row_is_lost() {
             "",
             "id|text/1|a|b\rc|d/2|e|f\rg|h|i",
         ),
+        ("text\na\n\"\"\nb", "text", "text/a//b"),
         ("a,b,\r1,2,\r3\r", "a", "a|b/1|2/3|"),
         ("a,b\n1,\"x\\\"\",y\"", "a", "a|b/1|x\\\",y"),
     ] {
@@ -199,7 +200,7 @@ fn each_guess_is_reported_and_can_be_overridden() {
     });
     assert_eq!(
         (header.columns[1].name.as_str(), header.warnings.len()),
-        ("proszę", 2)
+        ("proszę", 1)
     );
 }
 
@@ -251,6 +252,7 @@ fn load(file: &str, header: Option<&str>, skipped: &str) -> TableResult {
 #[test]
 fn a_doubtful_row_runs_with_a_warning_whose_option_leaves_it_out() {
     for (file, skipped, kept) in [
+        ("part,note,mass\nbolt,a,1\nnut,b,2\nTotal,2 parts,3", "3", 2),
         ("part,mass\n,kg\nbolt,1\nnut,2", "1", 2),
         ("part,mass\nbolt,1\nSubtotal,1\nnut,2\nGrand total:,3", "2,4", 2),
         (

@@ -38,13 +38,7 @@ pub(super) fn read(
             list_sheets(&hidden)
         )),
     })?;
-    let is_hidden = |index| {
-        layout
-            .rows
-            .get(index)
-            .is_some_and(|row| layout.hidden_rows.binary_search(row).is_ok())
-    };
-    let grid = grid::read(rows(lines), request, filter, is_hidden)?;
+    let grid = grid::read(rows(lines), request, filter, Some(layout))?;
     let placement = place_answers(layout, &grid, bytes.len());
     let mut table = grid.table;
     table.header.format = TableFormat::Xlsx;
@@ -106,17 +100,23 @@ fn choose<'a>(sheets: &[&'a Sheet], request: &TableRequest) -> Result<&'a Sheet,
             |wanted| *wanted == layout.name,
         )
     });
-    // Without a column to go by, a clear header is no reason to prefer a sheet to a table of at least its size.
+    // Without a column to go by, a clear header is no reason to pass over an earlier table of at least the same size.
     let has_rival = |own: &Sheet| {
-        let is_rival = |other: &&Sheet| {
-            other.0.name != own.0.name && other.0.rows.len() >= own.0.rows.len() && looks_like_table(other)
-        };
-        request.sheet.is_none() && request.columns.is_empty() && sheets.iter().any(is_rival)
+        let mut earlier = sheets.iter().take_while(|other| other.0.name != own.0.name);
+        request.sheet.is_none()
+            && request.columns.is_empty()
+            && earlier.any(|other| other.0.rows.len() >= own.0.rows.len() && looks_like_table(other))
     };
     let problem = match (fitting.next(), fitting.next(), &request.sheet) {
         (Some(sheet), None, _) if !has_rival(sheet) => return Ok(sheet),
         _ if sheets.is_empty() => return Err(invalid_table("it has no rows")),
         (None, _, Some(wanted)) => format!("no visible sheet `{wanted}` has rows"),
+        (None, ..) if request.header.is_some() && !request.columns.is_empty() => {
+            return Err(invalid_table(format!(
+                "no sheet has the columns `{}` at that `--header`, which does not count empty rows: change or remove it",
+                request.columns.join("`, `")
+            )));
+        }
         (None, ..) if !request.columns.is_empty() => {
             format!("no sheet has the columns `{}`", request.columns.join("`, `"))
         }

@@ -10,10 +10,10 @@ use std::fmt::Write as _;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::job::document::SkipReason;
 use anthill_contracts::job::table_source::AnswerPlacement;
-use rust_xlsxwriter::utility::row_col_to_cell;
+use rust_xlsxwriter::utility::column_number_to_name;
 
 use super::package::Package;
-use super::sheet_layout::{is_hidden, position, range, row_index, sheet_parts};
+use super::sheet_layout::{is_hidden, main_part, parse_range, position, range, row_index, sheet_parts};
 use super::xml::{self, Element, Piece};
 use crate::limits::{ByteBudget, Result, unpacked_max};
 
@@ -72,7 +72,7 @@ impl AddedColumns {
             if column >= COLUMNS_MAX {
                 return Err("the sheet has no more columns".into());
             }
-            let at = reference(row, column);
+            let at = reference(row, column, false);
             match cell {
                 SheetCell::Text("") => {}
                 SheetCell::Text(text) if text.encode_utf16().count() > CELL_UNITS_MAX => {
@@ -117,6 +117,11 @@ impl AddedColumns {
         }
         let source = self.insert_cells(&package.read_xml(&sheet)?, rows)?;
         parts.insert(sheet, source);
+        let main = main_part(&mut package)?;
+        let source = package.read_xml(&main)?;
+        if source.contains("_FilterDatabase") {
+            parts.insert(main, self.widen_filter_name(&source)?);
+        }
         package.copy_with(&parts)
     }
 
@@ -170,10 +175,8 @@ impl AddedColumns {
                     );
                     return true;
                 }
-                Piece::Open(tag, is_empty) if tag.name == "col" && self.hides_answers(&tag) => {
-                    out.push_str(
-                        &tag.tag_with(&[("hidden", None), ("width", Some("12".to_owned()))], is_empty),
-                    );
+                Piece::Open(tag, is_empty) if tag.name == "col" => {
+                    return !self.try_unhide(&tag, is_empty, out);
                 }
                 Piece::Open(tag, is_empty) => return !self.try_widen(&tag, is_empty, out),
                 _ => return true,
@@ -187,24 +190,79 @@ impl AddedColumns {
         }
     }
 
-    fn hides_answers(&self, columns: &Element) -> bool {
-        is_hidden(columns)
-            && columns.number("max") > Some(self.placement.column as usize)
-            && columns.number("min") <= Some(self.last_column() as usize + 1)
+    /// Splits a range of hidden columns so that the new ones are visible, and returns whether the tag is such a range.
+    fn try_unhide(&self, tag: &Element, is_empty: bool, out: &mut String) -> bool {
+        let [min, max] = ["min", "max"].map(|name| tag.number(name).unwrap_or_default());
+        let first = min.max(self.placement.column as usize + 1);
+        let last = max.min(self.last_column() as usize + 1);
+        if !is_hidden(tag) || first > last {
+            return false;
+        }
+        let mut ranges = [(min, first - 1), (first, last), (last + 1, max)]
+            .into_iter()
+            .filter(|(from, to)| from <= to)
+            .peekable();
+        while let Some((from, to)) = ranges.next() {
+            let mut changes = vec![("min", Some(from.to_string())), ("max", Some(to.to_string()))];
+            if from == first {
+                changes.extend([("hidden", None), ("width", Some("12".to_owned()))]);
+            }
+            out.push_str(&tag.tag_with(&changes, is_empty || ranges.peek().is_some()));
+        }
+        true
+    }
+
+    /// Widens the name that repeats the range of the sheet's filter. Some spreadsheets sort by the name's range.
+    fn widen_filter_name(&self, source: &str) -> Result<String> {
+        let mut sheets = Vec::new();
+        let mut start = None;
+        xml::rewrite(source, |piece, out| {
+            match piece {
+                Piece::Open(tag, _) if tag.name == "sheet" => {
+                    sheets.push(tag.attribute("name").unwrap_or_default());
+                }
+                Piece::Open(tag, false)
+                    if tag
+                        .attribute("name")
+                        .is_some_and(|name| name == "_xlnm._FilterDatabase") =>
+                {
+                    let sheet = tag.number("localSheetId").and_then(|index| sheets.get(index));
+                    start = (sheet == Some(&self.placement.sheet)).then_some(out.len());
+                }
+                Piece::Close(_) => {
+                    let at = start
+                        .take()
+                        .and_then(|start| Some(start + out[start..].rfind('!')? + 1));
+                    if let Some((at, [(top, left), (bottom, right)])) =
+                        at.and_then(|at| Some((at, self.widened(parse_range(&out[at..])?)?)))
+                    {
+                        out.truncate(at);
+                        out.extend([&reference(top, left, true), ":", &reference(bottom, right, true)]);
+                    }
+                }
+                _ => {}
+            }
+            true
+        })
+    }
+
+    /// Returns a range with the new columns, or `None` if it lies above the table.
+    fn widened(&self, [first, (bottom, right)]: [(u32, u32); 2]) -> Option<[(u32, u32); 2]> {
+        (bottom >= self.placement.header_row).then(|| [first, (bottom, right.max(self.last_column()))])
     }
 
     /// Writes a tag whose range must include the new columns, and returns whether it is one. Otherwise, sorting by a filter
     /// would separate the rows from their answers.
     fn try_widen(&self, tag: &Element, is_empty: bool, out: &mut String) -> bool {
         let is_affected = ["dimension", "autoFilter", "sortState", "table"].contains(&&*tag.name);
-        let found = range(tag).filter(|[_, (bottom, _)]| is_affected && *bottom >= self.placement.header_row);
-        let Some([(top, left), (bottom, right)]) = found else {
+        let Some([(top, left), (bottom, right)]) = is_affected.then(|| self.widened(range(tag)?)).flatten()
+        else {
             return false;
         };
         let widened = format!(
             "{}:{}",
-            reference(top, left),
-            reference(bottom, right.max(self.last_column()))
+            reference(top, left, false),
+            reference(bottom, right, false)
         );
         out.push_str(&tag.tag_with(&[("ref", Some(widened))], is_empty));
         true
@@ -248,11 +306,10 @@ impl AddedColumns {
     }
 }
 
-fn reference(row: u32, column: u32) -> String {
-    row_col_to_cell(
-        row.min(u32::MAX - 1),
-        u16::try_from(column.min(COLUMNS_MAX - 1)).unwrap_or_default(),
-    )
+fn reference(row: u32, column: u32, is_absolute: bool) -> String {
+    let mark = if is_absolute { "$" } else { "" };
+    let column = column_number_to_name(u16::try_from(column.min(COLUMNS_MAX - 1)).unwrap_or_default());
+    format!("{mark}{column}{mark}{}", u64::from(row) + 1)
 }
 
 /// Escapes text for XML. Spreadsheets write a character that XML forbids as `_xHHHH_`.

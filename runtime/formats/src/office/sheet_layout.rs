@@ -10,10 +10,19 @@ use super::xml::{self, Element};
 use crate::kind;
 use crate::limits::{Result, damaged};
 
+/// Returns the part that lists the sheets.
+pub(super) fn main_part(package: &mut Package) -> Result<String> {
+    let root = package.relationships("")?;
+    Ok(root
+        .of_type("officeDocument")
+        .next()
+        .unwrap_or("xl/workbook.xml")
+        .to_owned())
+}
+
 /// Returns the part of each sheet, by the sheet's name.
 pub(super) fn sheet_parts(package: &mut Package) -> Result<HashMap<String, String>> {
-    let root = package.relationships("")?;
-    let main = root.of_type("officeDocument").next().unwrap_or("xl/workbook.xml");
+    let main = &main_part(package)?;
     let relationships = package.relationships(main)?;
     let targets = relationships.by_id();
     let mut parts = HashMap::new();
@@ -27,12 +36,18 @@ pub(super) fn sheet_parts(package: &mut Package) -> Result<HashMap<String, Strin
     Ok(parts)
 }
 
-/// Adds the hidden rows and the tables of the sheet in `part` to its layout.
+/// Adds the hidden rows, array formulas and tables of the sheet in `part` to its layout.
 pub(super) fn survey(package: &mut Package, part: &str, layout: &mut SheetLayout) -> Result<()> {
     let source = package.read(part)?.ok_or(SkipReason::Damaged)?;
     let mut row = None;
     xml::for_each_tag(&encoding_rs::UTF_8.decode(&source).0, |tag| {
-        if tag.name == "row" {
+        if tag.name == "f" {
+            layout.overhangs.extend(
+                range(&tag)
+                    .map(|[_, last]| last)
+                    .filter(|(_, right)| *right >= layout.width),
+            );
+        } else if tag.name == "row" {
             row = Some(row_index(&tag, row));
             let is_flat = tag.attribute("ht").is_some_and(|height| height == "0");
             layout
@@ -90,7 +105,10 @@ pub(super) fn position(reference: &str) -> Option<(u32, u32)> {
 
 /// Returns the first and last cell of an element's `ref`.
 pub(super) fn range(tag: &Element) -> Option<[(u32, u32); 2]> {
-    let range = tag.attribute("ref")?;
-    let (first, last) = range.split_once(':').unwrap_or((&range, &range));
+    parse_range(&tag.attribute("ref")?)
+}
+
+pub(super) fn parse_range(range: &str) -> Option<[(u32, u32); 2]> {
+    let (first, last) = range.split_once(':').unwrap_or((range, range));
     Some([position(first)?, position(last)?])
 }

@@ -85,8 +85,8 @@ impl ModelProvider for MeteredProvider {
         self.inner.has_vision(model)
     }
 
-    fn added_fields(&self, model: &ModelName) -> Option<String> {
-        self.inner.added_fields(model)
+    fn request_settings(&self, model: &ModelName) -> Option<serde_json::Value> {
+        self.inner.request_settings(model)
     }
 
     fn api(&self, model: &ModelName) -> Option<ModelApi> {

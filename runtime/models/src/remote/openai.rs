@@ -4,7 +4,8 @@
 //! finish reason. `data: [DONE]` is not enough: some gateways send it after losing their upstream, and some never send
 //! it. Non-streamed responses are also accepted, because some servers never stream.
 //!
-//! Snowflake Cortex gives no finish reason for Claude. Such a response is complete if it has an output token count and
+//! Snowflake Cortex gives no finish reason for Claude, and is recognized by an empty string as the reason or the ID.
+//! Such a response is complete if it has an output token count and
 //! either was not streamed, or ends with that count in an event without choices, followed by `data: [DONE]`.
 
 use anthill_contracts::job::attachment::PDF_PREFIX;
@@ -133,6 +134,8 @@ pub(crate) struct ChatCompletionsStream {
     finish: Option<String>,
     /// Whether the latest event counted the output, and had no partial choice.
     has_closing_usage: bool,
+    /// Whether an event had an empty string as its ID or finish reason.
+    omits_finish: bool,
     /// Whether the end marker or a whole message has arrived.
     has_ended: bool,
     state: Map<String, Value>,
@@ -208,7 +211,7 @@ impl ChatCompletionsStream {
 
     fn stop_reason(&self) -> Result<StopReason, AttemptFailure> {
         let Some(finish) = &self.finish else {
-            if self.has_closing_usage && self.has_ended {
+            if self.omits_finish && self.has_closing_usage && self.has_ended {
                 return Ok(self.parts.normal_stop_reason());
             }
             return Err(self.parts.truncation_failure());
@@ -301,6 +304,7 @@ impl EventAssembler for ChatCompletionsStream {
             return Ok(StreamProgress::More);
         };
         self.parts.record_identity(&data);
+        self.omits_finish |= data["id"] == "" || data["choices"][0]["finish_reason"] == "";
         let usage = ReportedUsage::from_openai(&data["usage"]);
         self.parts.tally.merge(usage);
         self.has_closing_usage = usage.tokens_out.is_some_and(|tokens| tokens > 0);

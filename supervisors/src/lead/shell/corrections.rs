@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use anthill_actors::step_agent::AgentPorts;
 use anthill_contracts::id::TaskId;
-use anthill_contracts::job::rows::OutputField;
+use anthill_contracts::job::rows::{OutputField, parse_correction};
 use anthill_contracts::ports::store::Memo;
 use serde_json::Value;
 
@@ -47,13 +47,10 @@ impl Corrections {
     }
 }
 
-/// Applies a correction of the form `name = "text", other = "text"`, as `job correct` writes it.
-fn apply(mut correction: &str, fields: &[OutputField], earlier: &[u8]) -> Option<Vec<u8>> {
+/// Applies a correction as `job correct` writes it.
+fn apply(correction: &str, fields: &[OutputField], earlier: &[u8]) -> Option<Vec<u8>> {
     let mut result: Value = serde_json::from_slice(earlier).unwrap_or_default();
-    loop {
-        let (name, rest) = correction.split_once(" = ")?;
-        let mut texts = serde_json::Deserializer::from_str(rest).into_iter::<String>();
-        let text = texts.next()?.ok()?;
+    for (name, text) in parse_correction(correction)? {
         let Some(key) = &fields.iter().find(|field| field.name() == name)?.key else {
             return Some(text.into_bytes());
         };
@@ -64,9 +61,6 @@ fn apply(mut correction: &str, fields: &[OutputField], earlier: &[u8]) -> Option
             Value::Bool(_) => Value::Bool(text.to_lowercase().parse().ok()?),
             _ => serde_json::from_str(&text).ok()?,
         };
-        match rest[texts.byte_offset()..].strip_prefix(", ") {
-            Some(more) => correction = more,
-            None => return serde_json::to_vec(&result).ok(),
-        }
     }
+    serde_json::to_vec(&result).ok()
 }

@@ -86,15 +86,29 @@ impl LeadShell {
     }
 }
 
-/// Extends a memo key with the fields that the configuration adds to the task's requests, such as a switch for thinking.
+/// Extends a memo key with the provider settings that change the task's requests, such as a switch for thinking.
 fn with_provider_settings(key: Digest, lookup: &MemoLookup, ports: &AgentPorts) -> Digest {
     let members = ports.roles.bundle().with_delegates(lookup.node.roles());
-    let roles = members.into_iter().filter_map(|name| ports.roles.get(name));
-    let models = lookup.spec.models(roles.map(|role| &role.spec));
-    let fields = models
+    let roles: Vec<_> = members
         .into_iter()
-        .filter_map(|model| ports.models.provider(model).ok()?.added_fields(model));
-    fields.fold(key, |key, fields| Digest::of(format!("{key}{fields}").as_bytes()))
+        .filter_map(|name| ports.roles.get(name))
+        .collect();
+    let row = lookup.item.as_ref().filter(|_| lookup.spec.rows.is_some());
+    if row.is_none() && !roles.iter().any(|role| role.is_model()) {
+        return key;
+    }
+    let models = lookup.spec.models(roles.iter().map(|role| &role.spec));
+    let all = models
+        .into_iter()
+        .filter_map(|model| ports.models.provider(model).ok()?.request_settings(model));
+    all.fold(key, |key, settings| {
+        // Equal rows must not share a sampled response.
+        let is_sampled = settings["body"]["temperature"].as_f64() > Some(0.0);
+        let own = row
+            .filter(|_| is_sampled)
+            .map(|row| (&lookup.spec.name, &row.label));
+        Digest::of(serde_json::json!([key, settings, own]).to_string().as_bytes())
+    })
 }
 
 async fn compute_memo_key(lookup: &MemoLookup, ports: &AgentPorts) -> Option<Digest> {

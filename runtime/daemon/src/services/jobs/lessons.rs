@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::JobId;
+use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::knowledge::usage::JobLessons;
+use anthill_contracts::ports::knowledge::Knowledge as _;
+use anthill_contracts::ports::store::ALL_ROWS;
 
 use super::leads::LeadProcess;
 use super::tenant_scope::TenantScope;
@@ -36,6 +38,27 @@ pub(super) async fn job_lessons(scope: &TenantScope, root: JobId) -> Result<JobL
     let mut lessons = knowledge.job_lessons(jobs, used).await?;
     lessons.partial = is_partial;
     Ok(lessons)
+}
+
+/// Returns the answer that a person gave for a task of the job.
+pub(super) async fn correction(
+    scope: &TenantScope,
+    job_id: JobId,
+    task_id: TaskId,
+) -> Result<Option<String>, UserError> {
+    let job = scope.authorize(job_id).await?;
+    // The knowledge actor accepts any task id, even another tenant's.
+    let is_own = job
+        .tasks_at(ALL_ROWS)
+        .await?
+        .iter()
+        .any(|task| task.task_id == task_id);
+    let (true, LeadProcess::Local(shared)) = (is_own, job.leads()) else {
+        return Ok(None);
+    };
+    let knowledge = shared.node.knowledge();
+    knowledge.catch_up().await?;
+    Ok(knowledge.correction(&job.row().await?.tenant, task_id).await)
 }
 
 /// Visits the events of a job and its child jobs. Returns those jobs, and whether some events were left out.

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use anthill_contracts::digest::{Blob, Digest};
-use anthill_contracts::id::JobId;
+use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::job::comparison::JobComparison;
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::explanation::JobExplanation;
@@ -87,6 +87,10 @@ impl JobReads for CallerJobReads {
 
     fn batch(&self, job_id: JobId, batch: usize) -> PortFuture<'_, BatchResults> {
         Box::pin(super::batches::results(&self.0, job_id, batch))
+    }
+
+    fn correction(&self, job_id: JobId, task_id: TaskId) -> PortFuture<'_, Option<String>> {
+        Box::pin(super::lessons::correction(&self.0, job_id, task_id))
     }
 
     fn restarts(&self, job_id: JobId) -> PortFuture<'_, JobRestarts> {

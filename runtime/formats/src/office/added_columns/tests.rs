@@ -42,7 +42,7 @@ fn workbook() -> Result<Workbook, XlsxError> {
     sheet.write_column(2, 0, [1, 2])?;
     sheet.write_url(2, 1, "https://example.com/a")?;
     sheet.write_blank(2, 2, &Format::new().set_italic())?;
-    sheet.set_column_hidden(2)?;
+    sheet.set_column_range_hidden(1, 5)?;
     let mut chart = Chart::new(ChartType::Bar);
     chart.add_series().set_values("Sheet1!$A$3:$A$4");
     sheet.insert_chart(8, 0, &chart)?;
@@ -57,7 +57,11 @@ fn only_the_sheet_changes_and_its_filter_covers_the_answers() -> Result<(), Xlsx
     let text = "=<b> & \"_x0041_\" \u{1}\r\n ";
     let after = add(&before, [SheetCell::Text(text), SheetCell::Number(2.5)]);
     assert_eq!(last_cells(&after), ["answer", text, "2.5"]);
-    for name in open(&before).names().iter().filter(|name| *name != SHEET) {
+    for name in open(&before)
+        .names()
+        .iter()
+        .filter(|name| ![SHEET, "xl/workbook.xml"].contains(&name.as_str()))
+    {
         assert_eq!(open(&before).read(name), open(&after).read(name), "{name}");
     }
     let sheet = open(&after).read_xml(SHEET).expect("a sheet");
@@ -69,7 +73,17 @@ fn only_the_sheet_changes_and_its_filter_covers_the_answers() -> Result<(), Xlsx
         assert!(sheet.contains(part), "{part} in {sheet}");
     }
     assert_eq!(sheet.matches(r#"r="C3""#).count(), 1);
-    assert!(!sheet.contains("hidden"));
+    assert!(
+        sheet.contains(r#"<col min="3" max="3" width="12" customWidth="1"/><col min="4" max="6""#),
+        "{sheet}"
+    );
+    assert_eq!(sheet.matches("hidden").count(), 2);
+    assert!(
+        open(&after)
+            .read_xml("xl/workbook.xml")
+            .expect("a part")
+            .contains("Sheet1!$A$2:$C$4<")
+    );
     Ok(())
 }
 
@@ -117,5 +131,17 @@ fn the_two_headers_of_an_entry_may_differ() -> Result<(), XlsxError> {
         last_cells(&add(&file, [SheetCell::Text("a"); 2])),
         ["answer", "a", "a"]
     );
+    Ok(())
+}
+
+#[test]
+fn the_range_of_an_array_formula_is_not_free() -> Result<(), XlsxError> {
+    let sheet =
+        r#"<worksheet><sheetData><row><c><f t="array" ref="A1:D2">1</f></c></row></sheetData></worksheet>"#;
+    let file = open(&workbook()?.save_to_buffer()?)
+        .copy_with(&[(SHEET.to_owned(), sheet.to_owned())].into())
+        .expect("a copy");
+    let sheets = read_cells("", &file).and_then(split_sheets).expect("it is read");
+    assert_eq!(sheets[0].0.overhangs, [(1, 3)]);
     Ok(())
 }

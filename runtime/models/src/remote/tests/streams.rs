@@ -414,7 +414,11 @@ async fn closing_usage_replaces_a_missing_finish_reason() {
     let mut running = usage(2);
     running["choices"] = text["choices"].clone();
     let done = json!("[DONE]");
+    let open = json!({"choices": [{"delta": {"content": "x"}, "finish_reason": null}]});
+    let unnamed = json!({"id": "", "choices": [{"delta": {"content": "x"}}]});
     for (events, stop) in [
+        (vec![&open, &usage(2), &done], None),
+        (vec![&unnamed, &usage(2), &done], Some(StopReason::End)),
         (vec![&text, &usage(2), &done], Some(StopReason::End)),
         (vec![&text, &usage(100), &done], Some(StopReason::Length)),
         (vec![&text, &usage(2)], None),

@@ -21,6 +21,9 @@ use crate::services::jobs::truncate_text;
 /// The role name under which planning tasks are listed.
 const PLANNER: &str = "planner";
 
+/// The part of a table job's inputs that lists its documents.
+pub(super) const DOCUMENTS: &str = "documents";
+
 /// A job's values by aspect and part.
 pub(super) type ComparisonSummary = BTreeMap<(ComparisonAspect, Option<String>), Vec<String>>;
 
@@ -114,6 +117,10 @@ impl ComparisonSummaryBuilder {
             return Digest::of_parts(contents.iter().map(|content| content.as_bytes().as_slice()))
                 .to_string();
         }
+        self.input_names()
+    }
+
+    fn input_names(&self) -> String {
         let inputs = self.state.spec.iter().flat_map(|spec| &spec.inputs);
         let names = inputs.filter_map(|input| Some(input.path.file_name()?.to_string_lossy()));
         names.collect::<Vec<_>>().join(", ")
@@ -134,6 +141,20 @@ impl ComparisonSummaryBuilder {
         };
         write(ComparisonAspect::Goal, None, vec![job.goal.clone()]);
         write(ComparisonAspect::Inputs, None, vec![self.describe_inputs()]);
+        let has_table = self.state.table().is_some();
+        if has_table
+            && self
+                .state
+                .spec
+                .as_ref()
+                .is_some_and(|spec| !spec.inputs.is_empty())
+        {
+            write(
+                ComparisonAspect::Inputs,
+                Some(DOCUMENTS),
+                vec![self.input_names()],
+            );
+        }
         let own = || "built-in".to_owned();
         let named = self.bundle().map(|named| String::from(named.clone()));
         write(ComparisonAspect::Bundle, None, vec![named.unwrap_or_else(own)]);

@@ -11,7 +11,7 @@ use anthill_contracts::job::rows::{RowLayout, RowResult};
 use anthill_text::humanize::{count, count_with_noun};
 use anthill_text::line::shorten;
 
-use super::summary::ComparisonSummary;
+use super::summary::{ComparisonSummary, DOCUMENTS};
 use crate::services::jobs::batches;
 use crate::services::jobs::tenant_scope::TenantScope;
 
@@ -87,7 +87,10 @@ pub(super) async fn compare(
         format!("{new} added, {} with a different answer", count(differing)),
     ];
     for (side, (sheet, table)) in sheets.iter_mut().zip(&tables).enumerate() {
-        sheet.retain(|(aspect, _), _| !matches!(aspect, ComparisonAspect::Inputs | ComparisonAspect::Result));
+        sheet.retain(|(aspect, part), _| {
+            part.as_deref() == Some(DOCUMENTS)
+                || !matches!(aspect, ComparisonAspect::Inputs | ComparisonAspect::Result)
+        });
         let columns = table
             .layout
             .header
