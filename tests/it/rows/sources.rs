@@ -172,7 +172,7 @@ fn empty_rows_are_skipped_and_counted() {
         );
     }
     let team = table("id,text\n1,\n", echo);
-    assert!(run(&team, RUN).stderr().contains("are empty in every row"));
+    assert!(run(&team, RUN).ok().contains("are empty in every row"));
 }
 
 #[test]

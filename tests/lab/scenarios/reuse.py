@@ -22,7 +22,8 @@ def provider_settings(world: World) -> None:
     for line, calls in [
         ("", 1),
         ('models.options."mock/m".body.top_k = 5', 2),
-        ("", 2), ('models.options."mock/m".headers.x-mode = "slow"', 3),
+        ("", 2),
+        ('models.options."mock/m".headers.x-mode = "slow"', 3),
     ]:
         with (world.folder / "anthill.toml").open("a") as config:
             config.write(line + "\n")

@@ -182,3 +182,46 @@ fn place_answers<'a>(
         .collect();
     Ok(placement)
 }
+
+#[cfg(test)]
+mod tests {
+    use anthill_contracts::job::table_source::LoadedTable;
+
+    use super::*;
+
+    #[test]
+    fn answers_go_into_the_workbook_only_where_that_is_safe() {
+        let column = |change: fn(&mut SheetLayout), header_rows, file_bytes| {
+            let mut layout = SheetLayout::default();
+            layout.rows = vec![2, 3];
+            layout.width = 2;
+            change(&mut layout);
+            let grid = Grid {
+                table: LoadedTable::default(),
+                header_rows,
+                data_rows: vec![1],
+            };
+            place_answers(&layout, &grid, file_bytes)
+                .ok()
+                .map(|placement| placement.column)
+        };
+        assert_eq!(
+            column(|layout| layout.overhangs = vec![(0, 9), (3, 4)], 0..1, 0),
+            Some(5)
+        );
+        assert_eq!(
+            column(|layout| layout.tables = vec![(Some(2), 3, 1)], 0..1, 0),
+            Some(2)
+        );
+        assert_eq!(
+            column(|layout| layout.tables = vec![(Some(2), 3, 0)], 0..1, 0),
+            None
+        );
+        assert_eq!(
+            column(|layout| layout.obstacle = Some("macros".into()), 0..1, 0),
+            None
+        );
+        assert_eq!(column(|_| (), 0..0, 0), None);
+        assert_eq!(column(|_| (), 0..1, STORED_BYTES_MAX + 1), None);
+    }
+}
