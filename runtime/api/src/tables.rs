@@ -56,7 +56,7 @@ pub(crate) fn routes() -> Vec<Route> {
         .returns_bytes(OCTET_STREAM),
         Route::get(
             "/v1/jobs/{job_id}/tasks/{task_id}/correction",
-            CallerRole::Developer,
+            CallerRole::Viewer,
             "Read the answer that a person gave in a verdict on a task",
             correction,
         )

@@ -254,11 +254,16 @@ impl ModelProvider for RemoteProvider {
     fn request_settings(&self, model: &ModelName) -> Option<serde_json::Value> {
         let config = &self.config;
         let options = self.catalog.facts(model).options.clone();
+        // Nodes may reach one model at different hosts, but a path can select a deployment.
+        let path = config
+            .base_url
+            .as_deref()
+            .and_then(|url| url.splitn(4, '/').nth(3));
         let mut body = config.body.clone();
         body.extend(options.body);
         Some(serde_json::json!({
             "body": body,
-            "address": [config.kind, config.base_url, config.query, options.query],
+            "address": [config.kind, path, config.query, options.query],
             "headers": [config.headers, options.headers],
             "output": [config.structured_output, options.output_tokens_max],
         }))
