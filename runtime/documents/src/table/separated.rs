@@ -46,7 +46,10 @@ pub(super) fn read(name: &str, whole: &str, request: &TableRequest, filter: &Row
             },
         )
         .filter(|row| {
-            let is_kept = has_text(row) || has_started && separator == NO_SEPARATOR;
+            let is_kept = has_text(row)
+                || has_started
+                    && separator == NO_SEPARATOR
+                    && row.as_ref().is_ok_and(|cells| !cells.is_empty());
             has_started |= is_kept;
             empty += u64::from(!is_kept);
             is_kept
@@ -152,7 +155,7 @@ fn rows(text: &str, dialect: CsvDialect) -> impl Iterator<Item = Result<Vec<Tabl
         }
         Some(records.as_mut()?.next()?.map_err(invalid_table))
     });
-    checked.map(move |record| {
+    let parsed = checked.map(move |record| {
         let record = record?;
         let start = usize::try_from(record.position().map_or(0, csv::Position::byte)).map_err(invalid_table)?;
         let written = text[start..].trim_start_matches(['\r', '\n']);
@@ -160,8 +163,26 @@ fn rows(text: &str, dialect: CsvDialect) -> impl Iterator<Item = Result<Vec<Tabl
             let line = text[..text.len() - written.len()].lines().count() + 1;
             return Err(invalid_table(format!("line {line} has an unbalanced quotation mark: enclose the cell in `\"`, and double each `\"` in it")));
         }
-        Ok(record.iter().map(|cell| TableCell::Text(cell.to_owned())).collect())
+        let cells: Vec<_> = record.iter().map(|cell| TableCell::Text(cell.to_owned())).collect();
+        Ok((final_blank_lines(&text[..text.len() - written.len()]), cells))
+    });
+    // The parser passes over blank lines. Each becomes a row without cells, so that it is counted.
+    parsed.flat_map(|row: Result<_, UserError>| {
+        let blanks = row.as_ref().map_or(0, |(blanks, _)| *blanks);
+        std::iter::repeat_with(|| Ok(Vec::new()))
+            .take(blanks)
+            .chain([row.map(|(_, cells)| cells)])
     })
+}
+
+/// Returns the number of blank lines at the end of a text.
+fn final_blank_lines(text: &str) -> usize {
+    let breaks = &text[text.trim_end_matches(['\r', '\n']).len()..];
+    let line_end = if breaks.contains('\n') { '\n' } else { '\r' };
+    breaks
+        .matches(line_end)
+        .count()
+        .saturating_sub(usize::from(breaks.len() < text.len()))
 }
 
 /// Checks the size of the first row of a text, before the parser allocates memory for it.

@@ -318,3 +318,15 @@ fn pythons_non_finite_numbers_are_read() {
     let file = r#"{"a": NaN, "b": [-Infinity], "c": "\"NaN"}"#;
     assert_eq!(read("t.jsonl", file, ""), "a|b|c/|[-Infinity]|\"NaN");
 }
+
+#[test]
+fn blank_lines_are_counted() {
+    for line_end in ["\n", "\r\n", "\r"] {
+        let file = ["text", "a", "", "", "\"b\n\nc\"", "", "d", ""].join(line_end);
+        let table = load(&file, Some("1"), "").expect("a table");
+        assert_eq!(
+            (table.batches.rows, &*table.left_out.concat()),
+            (3, "3 empty rows")
+        );
+    }
+}
