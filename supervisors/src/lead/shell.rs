@@ -352,7 +352,8 @@ impl LeadShell {
         };
         let spec = job.spec.clone().or_else(|| arguments.spec.clone());
         let spec = spec.as_deref();
-        let roles = services.ports.bundles.load_roles(spec, &*services.store).await?;
+        let bundles = &services.ports.bundles;
+        let roles = bundles.load_roles_with(spec, &arguments.bundle, &*services.store).await?;
         let roles = roles.as_of(PromptVersion::from_events(&arguments.initial_events).max(job.prompts));
         let mut ports = agent_ports(&arguments, spec, &roles)?;
         let point = fork_point(&job, &arguments.initial_events);

@@ -144,6 +144,17 @@ impl BundleCache {
         spec: Option<&JobSpec>,
         store: &dyn Store,
     ) -> Result<Arc<Roles>, UserError> {
+        self.load_roles_with(spec, &[], store).await
+    }
+
+    /// Like [`Self::load_roles`], but looks in `unstored` before the store. The blobs of a new job are not stored until its
+    /// lead has started, and other jobs may have evicted its bundle from the cache by then.
+    pub(crate) async fn load_roles_with(
+        &self,
+        spec: Option<&JobSpec>,
+        unstored: &[Blob],
+        store: &dyn Store,
+    ) -> Result<Arc<Roles>, UserError> {
         let Some(BundleRef::Kept { address, .. }) = spec.and_then(|spec| spec.bundle.as_ref()) else {
             return Ok(Arc::clone(&self.default_bundle.roles));
         };
@@ -153,11 +164,15 @@ impl BundleCache {
         if let Some(roles) = self.get_cached(*address) {
             return Ok(roles);
         }
-        let body = store.blob(*address).await?;
+        let load = async |digest: Digest| match unstored.iter().find(|blob| blob.digest() == digest) {
+            Some(blob) => Ok(blob.clone()),
+            None => store.blob(digest).await,
+        };
+        let body = load(*address).await?;
         let bundle: Bundle = stored::decode_json("the job's bundle", body.bytes())?;
         let mut files = BTreeMap::new();
         for (path, digest) in &bundle.files {
-            files.insert(path.clone(), store.blob(*digest).await?);
+            files.insert(path.clone(), load(*digest).await?);
         }
         let roles = build_roles(bundle, ProgramFiles::new(files), &self.tools)?;
         self.cache(*address, &roles);
