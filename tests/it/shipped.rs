@@ -39,7 +39,7 @@ struct Known {
 const CLAIMS_MAX: u32 = 3;
 
 fn folder() -> std::path::PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("runtime/daemon/shipped")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("runtime/host/shipped")
 }
 
 /// How well a strategy reads a document, in thousandths.

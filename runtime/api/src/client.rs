@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anthill_contracts::fault::UserError;
+use anthill_endpoint::http::is_loopback;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::services::CallerServices;
 use reqwest::Method;
@@ -36,10 +37,7 @@ use transport::{DaemonTransport, base_url};
 use uploads::UploadsClient;
 
 pub use conversation::ConversationClient;
-pub use issuer::{
-    OAuthTokens, SignInEndpoints, check_issuer, oauth_error, sign_in_endpoints, signing_keys, userinfo,
-};
-pub use transport::{is_loopback, root_cause};
+pub use issuer::{OAuthTokens, SignInEndpoints, oauth_error, sign_in_endpoints, signing_keys, userinfo};
 
 /// The timeout for checking that a daemon is reachable. It is generous because a busy daemon can be slow, while a
 /// missing one fails at once.

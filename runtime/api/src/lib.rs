@@ -50,8 +50,8 @@ mod wire;
 mod workers;
 
 pub use client::{
-    Address, ConversationClient, DaemonClient, OAuthTokens, SignInEndpoints, check_issuer, is_loopback,
-    oauth_error, root_cause, sign_in_endpoints, signing_keys, userinfo,
+    Address, ConversationClient, DaemonClient, OAuthTokens, SignInEndpoints, oauth_error, sign_in_endpoints,
+    signing_keys, userinfo,
 };
 pub use decode::Decode;
 pub use front::{FrontHandler, InProcessApi};

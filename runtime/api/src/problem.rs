@@ -6,6 +6,7 @@
 
 use anthill_contracts::codes::{self, Code};
 use anthill_contracts::fault::UserError;
+pub use anthill_endpoint::http::http_status;
 use axum::response::{IntoResponse, Response};
 use http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderValue, StatusCode};
@@ -178,63 +179,6 @@ impl IntoResponse for Problem {
 
 fn is_one_of(code: &Code, others: &[&Code]) -> bool {
     others.iter().any(|other| other.id == code.id)
-}
-
-/// Returns the HTTP status for an error code. It is derived from the error's process exit code, except for the special cases
-/// in this function. Only a bug in anthill is an internal server error.
-pub fn http_status(code: &Code) -> StatusCode {
-    let is = |others: &[&Code]| is_one_of(code, others);
-    if is(&[&codes::CALLER_UNKNOWN]) {
-        return StatusCode::UNAUTHORIZED;
-    }
-    if is(&[&codes::CALLER_REFUSED]) {
-        return StatusCode::FORBIDDEN;
-    }
-    if is(&[&codes::FILE_TOO_LARGE]) {
-        return StatusCode::PAYLOAD_TOO_LARGE;
-    }
-    if is(&[&codes::BLOB_NOT_FOUND]) {
-        return StatusCode::NOT_FOUND;
-    }
-    if is(&[
-        &codes::JOB_ENDED,
-        &codes::UPGRADE_OPEN,
-        &codes::ERASURE_BLOCKED,
-        &codes::CALL_CLOSED,
-        &codes::DATA_IN_USE,
-        &codes::FENCED,
-        &codes::LEASE_ENDED,
-        &codes::ROLLOUT_STATE,
-        &codes::SUBMISSION_DIFFERS,
-    ]) {
-        return StatusCode::CONFLICT;
-    }
-    if is(&[&codes::BUDGET_SPENT]) {
-        return StatusCode::PAYMENT_REQUIRED;
-    }
-    if is(&[&codes::TENANT_LIMIT]) {
-        return StatusCode::TOO_MANY_REQUESTS;
-    }
-    if is(&[&codes::KNOWLEDGE_AWAY]) {
-        return StatusCode::SERVICE_UNAVAILABLE;
-    }
-    if is(&[&codes::SERVER_AWAY]) {
-        return StatusCode::GATEWAY_TIMEOUT;
-    }
-    if is(&[&codes::DISK_FULL, &codes::TENANT_FULL]) {
-        return StatusCode::INSUFFICIENT_STORAGE;
-    }
-    match code.exit {
-        // Exit code 5 means that the job named a model that is unknown or has no key or price, which is
-        // rejected before any call.
-        2 | 5 => StatusCode::BAD_REQUEST,
-        6 => StatusCode::NOT_FOUND,
-        // The job's outcome conflicts with the request.
-        1 | 3 => StatusCode::CONFLICT,
-        // A problem with the disk, a system limit or the daemon, which is transient or needs an operator.
-        4 | 7 | 130 => StatusCode::SERVICE_UNAVAILABLE,
-        _ => StatusCode::INTERNAL_SERVER_ERROR,
-    }
 }
 
 fn problem_source(code: &Code, status: StatusCode) -> ProblemSource {

@@ -1136,10 +1136,14 @@ pub fn perform(arguments: CliArguments, console: &mut Console) -> Result<u8, Com
         CliCommand::Chat(arguments) => chat::chat(&common, arguments, console),
         CliCommand::Artifact(command) => artifact::perform(&common, command, console),
         CliCommand::Knowledge(command) => knowledge::perform(&common, command, console),
+        #[cfg(not(feature = "mcp"))]
+        CliCommand::Mcp { .. } => Err(anthill_host::features::missing("`anthill mcp`", "mcp").into()),
+        #[cfg(feature = "mcp")]
         CliCommand::Mcp {
             command: Some(command),
             tenant,
         } => mcp_login::perform(&common, &command, &tenant.unwrap_or_default(), console),
+        #[cfg(feature = "mcp")]
         CliCommand::Mcp { tenant, .. } => mcp::serve(&common, tenant.as_ref()),
         CliCommand::Prices(command) => prices::perform(&common, &command, console),
         CliCommand::Key(command) => key::perform(&common, command, console),
@@ -1156,6 +1160,9 @@ pub fn perform(arguments: CliArguments, console: &mut Console) -> Result<u8, Com
         CliCommand::Erase(arguments) => erase::erase(&common, &arguments, console),
         CliCommand::Backup(arguments) => backup::backup(&common, &arguments, console),
         CliCommand::Restore(arguments) => backup::restore(&common, &arguments, console),
+        #[cfg(not(feature = "cluster"))]
+        CliCommand::Migrate(_) => Err(anthill_host::features::missing("`anthill migrate`", "cluster").into()),
+        #[cfg(feature = "cluster")]
         CliCommand::Migrate(arguments) => migrate::migrate(&common, &arguments, console),
         CliCommand::Doctor(doctor) => doctor::doctor(&common, &doctor, console),
         CliCommand::Explain { code } => explain::explain(code.as_deref(), console),

@@ -17,8 +17,8 @@ use anthill_contracts::job::spec::{InputSpec, JobSpec, Shape};
 use anthill_contracts::ports::fleet::FleetControl;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::services::{CallerServices, JobControl, JobReads, Uploads};
-use anthill_daemon::services::cluster::Cluster;
-use anthill_daemon::services::jobs::{JobService, JobServiceArguments, stored_job_reads};
+use anthill_host::services::cluster::Cluster;
+use anthill_host::services::jobs::{JobService, JobServiceArguments, stored_job_reads};
 use anthill_supervisors::node::Node;
 
 use crate::boot;

@@ -7,7 +7,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use indicatif::MultiProgress;
 
-use crate::CliInvocation;
+use crate::invocation::CliInvocation;
 use crate::config::{Config, Overrides};
 use crate::job_policy;
 use crate::reload::Startup;

@@ -14,7 +14,7 @@ use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::knowledge::KnowledgeStore as _;
 use anthill_contracts::ports::services::JobReads;
 use anthill_contracts::ports::store::Store;
-use anthill_daemon::services::jobs::stored_job_reads;
+use anthill_host::services::jobs::stored_job_reads;
 use anthill_store::{Engine, KnowledgeDb};
 use anthill_supervisors::node::{JobRun, Node, NodeArguments};
 use anthill_supervisors::watch::{JobEnd, JobUpdate};

@@ -9,7 +9,7 @@ use std::{fs, io};
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
-use anthill_daemon::results::{OUTPUT_ROOT, ResultFile};
+use anthill_host::results::{OUTPUT_ROOT, ResultFile};
 
 use crate::console::CommandFailure;
 use crate::write_file::write_whole;

@@ -43,7 +43,7 @@ pub(crate) fn recorded_policy(data_dir: &Path, job_id: JobId) -> Result<Option<P
 /// Fails if the data directory belongs to a stopped daemon that has a policy or limits which `config` lacks. Running a
 /// job in this process would then bypass those restrictions.
 pub(crate) fn require_daemon_restrictions(config: &Config) -> Result<(), UserError> {
-    let Some(control) = anthill_daemon::policy::missing_restriction(config) else {
+    let Some(control) = anthill_host::policy::missing_restriction(config) else {
         return Ok(());
     };
     let message = format!(

@@ -4,9 +4,9 @@ use std::io::{self, Write};
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_daemon::config::{LogFormat, TelemetryConfig};
-use anthill_daemon::notices;
 use anthill_daemon::telemetry::{LogFilterHandle, log_filter};
+use anthill_host::config::{LogFormat, TelemetryConfig};
+use anthill_host::notices;
 use indicatif::MultiProgress;
 use tracing_subscriber::fmt::format::FmtSpan;
 

@@ -14,7 +14,7 @@ use anthill_contracts::ports::model::{ModelError, ModelProvider, Models};
 use anthill_contracts::ports::services::{KnowledgeControl, KnowledgeReads};
 use anthill_contracts::ports::store::Store;
 use anthill_daemon::services::knowledge::{KnowledgeService, KnowledgeServiceArguments};
-use anthill_daemon::static_model;
+use anthill_host::static_model;
 use anthill_knowledge::{KnowledgeArguments, KnowledgeHandle, claim_node_number, node_number};
 use anthill_store::KnowledgeDb;
 use tokio::task::JoinHandle;

@@ -32,11 +32,11 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::job::spec::JobSpec;
-use anthill_daemon::generated_files::record::{self, OutputFolderRecord};
-use anthill_daemon::generated_files::{
+use anthill_host::generated_files::record::{self, OutputFolderRecord};
+use anthill_host::generated_files::{
     relative_to_current_dir, resolve_links, unchanged_files, unreadable_record_error,
 };
-use anthill_daemon::results::{self, ResultFile};
+use anthill_host::results::{self, ResultFile};
 use serde_json::Value;
 
 use crate::bundles;

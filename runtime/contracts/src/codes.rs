@@ -56,6 +56,8 @@ codes! {
     INTERRUPTED = "AH0002", 130, "interrupted by a signal", "resume the job with `anthill job resume JOB`";
     /// The process has reached its limit of open files.
     DESCRIPTORS_EXHAUSTED = "AH0003", 4, "too many open files", "raise the limit with `ulimit -n 4096`, then `anthill job resume JOB`";
+    /// The program was built without a Cargo feature that the request needs.
+    FEATURE_MISSING = "AH0004", 2, "a Cargo feature is missing", "build anthill with the feature that the message names, or with its default features";
     /// The job file cannot be read.
     SPEC_MISSING = "AH0101", 2, "cannot read the job file", "check the path";
     /// The job file is not valid TOML or JSON.

@@ -1,35 +1,21 @@
-//! The composition root: configuration, the node builder, the Rust library API, the application services and telemetry.
+//! The server: the daemon's lifecycle, telemetry, and the services that only a daemon has.
 //!
 //! This crate may depend on every crate except the CLI, and contains no terminal code.
 
-pub mod boot;
-pub mod builder;
-pub mod bundles;
+#![cfg_attr(
+    not(all(feature = "cluster", feature = "mcp")),
+    allow(unused, reason = "some items serve only the features that are off")
+)]
+
 mod certificate;
-pub mod config;
 mod degrade;
-pub mod display;
-pub mod document;
-mod entropy;
-mod gate_config;
-pub mod generated_files;
-pub mod learning;
-pub mod library;
-pub mod local_node;
-mod metered_embedder;
-pub mod metrics;
-pub mod notices;
-pub mod open_files;
-pub mod os_signals;
-pub mod policy;
-pub mod prices;
-pub mod read_file;
 pub mod reload;
-pub mod results;
 pub mod serve;
 pub mod services;
-pub mod static_model;
 mod systemd;
-pub mod table_file;
 pub mod telemetry;
-pub mod version;
+
+use anthill_host::{
+    boot, builder, bundles, config, database, display, document, entropy, gate_config, learning, local_node,
+    metrics, notices, open_files, os_signals, policy, prices, read_file, version,
+};

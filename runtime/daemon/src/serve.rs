@@ -26,6 +26,8 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tracing::info;
 
+#[cfg(feature = "mcp")]
+use crate::boot::mcp::respond as respond_to_mcp;
 use crate::config::{Config, ServeConfig, ServedDirectory};
 use crate::os_signals::{OsSignals, SignalAction};
 use crate::reload::Reloader;
@@ -320,7 +322,7 @@ async fn listen(
             Arc::clone(&context.clock),
         )),
         metrics,
-        mcp: boot::mcp::respond,
+        mcp: respond_to_mcp,
         fronts: front_handlers::build(context),
         request_rate: Arc::new(move || live.now().requests_per_second_max),
         limits: ServerLimits {
@@ -336,6 +338,15 @@ async fn listen(
         http,
         admin_key,
     })
+}
+
+#[cfg(not(feature = "mcp"))]
+fn respond_to_mcp(
+    _: anthill_contracts::ports::services::CallerServices,
+    _: axum::extract::Request,
+) -> futures::future::BoxFuture<'static, axum::response::Response> {
+    let problem = anthill_host::features::missing("the MCP endpoint", "mcp");
+    Box::pin(std::future::ready(anthill_api::problem_response(problem)))
 }
 
 /// Returns `default` with port 0 (any free port), as a fallback if another daemon on this machine uses the default port.

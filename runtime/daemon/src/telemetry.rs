@@ -71,8 +71,9 @@ impl LogFilterHandle {
 /// If a log filter names a crate that has since been renamed or split, appends a copy of the filter with the
 /// current names.
 fn with_current_crate_names(filter: &str) -> String {
-    const RENAMED: [(&str, &str); 4] = [
+    const RENAMED: [(&str, &str); 5] = [
         ("anthill_cluster", "anthill_fleet"),
+        ("anthill_daemon", "anthill_host"),
         ("anthill_policy", "anthill_scheduling"),
         ("anthill_tools::inputs", "anthill_documents"),
         ("anthill_tools", "anthill_documents"),
@@ -133,7 +134,7 @@ pub fn describe() {
     anthill_api::metrics::describe();
     anthill_fleet::metrics::describe();
     anthill_store::metrics::describe();
-    anthill_postgres::metrics::describe();
+    crate::database::describe_metrics();
     anthill_models::metrics::describe();
     anthill_tools::metrics::describe();
     anthill_otp::metrics::describe();

@@ -20,6 +20,7 @@ use futures::StreamExt as _;
 use futures::stream;
 
 mod errors;
+pub mod http;
 pub mod json;
 pub mod lineage;
 mod live;

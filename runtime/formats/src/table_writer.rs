@@ -7,9 +7,11 @@ use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::table::{TableCell, TableFormat, TableHeader, invalid_table};
 use anthill_contracts::job::table_source::AnswerPlacement;
+#[cfg(feature = "documents")]
 use rust_xlsxwriter::{Format, Workbook};
 
 use crate::formula::is_formula;
+#[cfg(feature = "documents")]
 use crate::office::{AddedColumns, SheetCell};
 
 /// The number of digits that a spreadsheet keeps.
@@ -28,8 +30,10 @@ pub struct TableWriter {
 
 enum TableFile {
     Separated(u8),
+    #[cfg(feature = "documents")]
     Workbook(Box<Workbook>),
     /// The input workbook, and the number of the table's columns that it already has.
+    #[cfg(feature = "documents")]
     Input(AddedColumns, usize),
     Lines,
 }
@@ -41,6 +45,16 @@ impl TableWriter {
             TableFormat::Csv => TableFile::Separated(header.separator.unwrap_or(b',')),
             TableFormat::Tsv => TableFile::Separated(b'\t'),
             TableFormat::Jsonl => TableFile::Lines,
+            #[cfg(not(feature = "documents"))]
+            TableFormat::Xlsx => {
+                let message =
+                    "writing XLSX needs the Cargo feature `documents`, and anthill was built without it";
+                return Err(UserError::new(
+                    &anthill_contracts::codes::FEATURE_MISSING,
+                    message,
+                ));
+            }
+            #[cfg(feature = "documents")]
             TableFormat::Xlsx => {
                 let mut workbook = Workbook::new();
                 // Constant-memory mode needs a temporary file, so fall back to an in-memory sheet.
@@ -67,6 +81,7 @@ impl TableWriter {
     }
 
     /// Starts a copy of the input workbook, to which the columns after those of `header` are added.
+    #[cfg(feature = "documents")]
     pub fn for_input_workbook(
         file: Blob,
         placement: AnswerPlacement,
@@ -125,6 +140,7 @@ impl TableWriter {
                     self.escaped += u64::from(needs_escape);
                     [if needs_escape { "'" } else { "" }, cell.text()].concat()
                 }))?,
+            #[cfg(feature = "documents")]
             TableFile::Input(columns, inputs) => columns.push(cells.iter().skip(*inputs).map(sheet_cell))?,
             TableFile::Lines => {
                 let present = self
@@ -148,6 +164,7 @@ impl TableWriter {
                 }
                 file.extend(b"}\n");
             }
+            #[cfg(feature = "documents")]
             TableFile::Workbook(workbook) => {
                 let sheet = workbook.worksheet_from_index(0)?;
                 for (column, cell) in (0..).zip(cells) {
@@ -177,11 +194,13 @@ impl TableWriter {
     pub fn finish(self) -> Result<Vec<u8>, UserError> {
         match self.file {
             TableFile::Separated(_) | TableFile::Lines => Ok(self.bytes),
+            #[cfg(feature = "documents")]
             TableFile::Input(columns, _) => columns.finish().map_err(|error| {
                 invalid_table(format!(
                     "cannot add columns to the workbook ({error}): choose another `--format`"
                 ))
             }),
+            #[cfg(feature = "documents")]
             TableFile::Workbook(mut workbook) => {
                 let created = rust_xlsxwriter::ExcelDateTime::from_ymd(2000, 1, 1).map_err(invalid_table)?;
                 workbook
@@ -192,6 +211,7 @@ impl TableWriter {
     }
 }
 
+#[cfg(feature = "documents")]
 fn sheet_cell(cell: &TableCell) -> SheetCell<'_> {
     match cell {
         TableCell::Json { json } if let Ok(truth) = json.parse() => SheetCell::Boolean(truth),
@@ -207,6 +227,7 @@ fn sheet_cell(cell: &TableCell) -> SheetCell<'_> {
 }
 
 /// Returns the format with this code. The built-in formats of dates follow the reader's locale, unlike their codes.
+#[cfg(feature = "documents")]
 fn number_format(code: &str) -> Format {
     match code {
         "mm-dd-yy" => Format::new().set_num_format_index(14),

@@ -352,9 +352,7 @@ impl LeadShell {
         };
         let spec = job.spec.clone().or_else(|| arguments.spec.clone());
         let spec = spec.as_deref();
-        let bundles = &services.ports.bundles;
-        let roles = bundles.load_roles_with(spec, &arguments.bundle, &*services.store).await?;
-        let roles = roles.as_of(PromptVersion::from_events(&arguments.initial_events).max(job.prompts));
+        let roles = load_roles(&arguments, spec, job.prompts).await?;
         let mut ports = agent_ports(&arguments, spec, &roles)?;
         let point = fork_point(&job, &arguments.initial_events);
         let inheritance = Box::pin(load_inheritance(
@@ -783,6 +781,18 @@ impl LeadShell {
             })
         })
     }
+}
+
+/// Loads a job's roles, in the version of the prompts that the job uses.
+async fn load_roles(
+    arguments: &LeadArguments,
+    spec: Option<&JobSpec>,
+    journaled: PromptVersion,
+) -> Result<Arc<Roles>, UserError> {
+    let services = &arguments.services;
+    let bundles = &services.ports.bundles;
+    let roles = bundles.load_roles_with(spec, &arguments.bundle, &*services.store).await?;
+    Ok(roles.as_of(PromptVersion::from_events(&arguments.initial_events).max(journaled)))
 }
 
 /// Builds the dependencies of a job's agents.

@@ -82,7 +82,7 @@ fn failure_and_later_success_become_lessons_within_limits() {
 fn an_operator_can_replace_the_prompts() {
     let model = ModelServer::start(|call| call.says("Day first."));
     let place = crate::cli::workplace();
-    let shipped = concat!(env!("CARGO_MANIFEST_DIR"), "/runtime/daemon/shipped/lessons");
+    let shipped = concat!(env!("CARGO_MANIFEST_DIR"), "/runtime/host/shipped/lessons");
     let copy = format!("cp -R '{shipped}' own && echo 'Write in haiku.' >> own/roles/reflect.md");
     crate::served::commands::shell(&place, &copy).end().ok();
     let provider = model.config(Protocol::Openai, "");

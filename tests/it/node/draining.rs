@@ -15,7 +15,7 @@ use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore a
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::services::{JobReads, JobUpdates, Resumption};
 use anthill_contracts::ports::store::{JobFilter, JobStatus};
-use anthill_daemon::services::jobs::stored_job_reads;
+use anthill_host::services::jobs::stored_job_reads;
 use anthill_kit::extent::{check_speed, endurance};
 use anthill_kit::jobs::append_frames;
 use futures::StreamExt as _;

@@ -15,8 +15,8 @@ use anthill_contracts::ports::operations::{
     AuditEntry, Degradation, DegradeRequest, Hold, HoldRequest, WorkScope,
 };
 use anthill_contracts::ports::store::{AuditLogReport, StoreError};
-use anthill_daemon::services::cluster::Cluster;
 use anthill_daemon::services::holds::{HoldService, HoldServiceArguments};
+use anthill_host::services::cluster::Cluster;
 use futures::future::{BoxFuture, ready};
 use metrics_exporter_prometheus::PrometheusBuilder;
 

@@ -11,8 +11,8 @@ use anthill_contracts::ports::identity::{Caller, CallerRole};
 use anthill_contracts::ports::operations::AuditEntry;
 use anthill_contracts::ports::services::{JobAdmission, Submission};
 use anthill_contracts::ports::store::{AuditLogReport, StoreError};
-use anthill_daemon::services::cluster::Cluster;
-use anthill_daemon::services::jobs::{JobService, JobServiceArguments};
+use anthill_host::services::cluster::Cluster;
+use anthill_host::services::jobs::{JobService, JobServiceArguments};
 use futures::future::{BoxFuture, ready};
 use serde_json::Value;
 

@@ -234,7 +234,7 @@ const UNMOVED: [(&str, &str, &str); 39] = [
     (
         "anthill_daemon_panics_total",
         "a defect",
-        "runtime/daemon/src/metrics/tests.rs::a_panic_is_counted",
+        "runtime/host/src/metrics/tests.rs::a_panic_is_counted",
     ),
     (
         "anthill_daemon_ready",

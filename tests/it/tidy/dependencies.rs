@@ -1,5 +1,5 @@
 //! Checks that dependencies point one way: contracts <- {text, otp} <- {policy, signals, store, models, tools, ..} <-
-//! {gossip, brief} <- {actors, knowledge} <- supervisors <- daemon <- anthill.
+//! {gossip, brief} <- {actors, knowledge} <- supervisors <- host <- daemon <- anthill.
 //!
 //! Runtime crates on the same level do not depend on each other. They communicate through ports in `contracts`, which
 //! the daemon wires up. The kit, the conformance suite and the lab may use everything left of the daemon. Only tests
@@ -24,8 +24,9 @@ fn rank(package: &str) -> Option<u8> {
         "anthill-brief" | "anthill-gossip" | "anthill-postgres" | "anthill-console" => 4,
         "anthill-actors" | "anthill-knowledge" => 5,
         "anthill-supervisors" => 6,
-        "anthill-daemon" => 7,
-        "anthill" => 8,
+        "anthill-host" => 7,
+        "anthill-daemon" => 8,
+        "anthill" => 9,
         _ => return None,
     })
 }
@@ -50,7 +51,7 @@ fn breach(from: &str, to: &Dependency) -> Option<String> {
         "anthill-embedder",
     ]
     .contains(&to.name.as_str())
-        && from != "anthill-daemon"
+        && !["anthill-host", "anthill-daemon"].contains(&from)
     {
         return Some(format!("must reach `{}` through a port or the daemon", to.name));
     }

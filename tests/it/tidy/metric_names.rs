@@ -62,6 +62,7 @@ pub(super) fn metrics(source: &Source) -> Vec<Metric> {
 fn crate_word(path: &str) -> &str {
     match path.strip_prefix("runtime/").unwrap_or(path).split('/').next() {
         Some("otp") => "supervisors",
+        Some("host") => "daemon",
         Some("fleet") => "cluster",
         Some("scheduling") => "policy",
         Some("documents") => "tools",

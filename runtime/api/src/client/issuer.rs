@@ -13,7 +13,9 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use tokio::time;
 
-use super::transport::{fits_limit, is_loopback, root_cause};
+use anthill_endpoint::http::{root_cause, secure_url};
+
+use super::transport::fits_limit;
 
 /// The path of the discovery document, relative to the issuer's URL.
 const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
@@ -167,11 +169,6 @@ pub fn oauth_error(code: &str, description: &str) -> String {
         .collect()
 }
 
-/// Rejects an issuer's address if its keys could be replaced in transit.
-pub fn check_issuer(issuer: &str) -> Result<(), String> {
-    secure_url(issuer).map(drop)
-}
-
 /// Fetches an issuer's JSON Web Key Set, with a timeout of 5 seconds.
 pub async fn signing_keys(issuer: &str) -> Result<Vec<u8>, String> {
     let answer = time::timeout(FETCH_TIMEOUT, fetch_keys(issuer)).await;
@@ -190,15 +187,6 @@ async fn discover(issuer: &str) -> Result<(Client, Vec<u8>), String> {
     let discovery = secure_url(&format!("{}{DISCOVERY_PATH}", issuer.trim_end_matches('/')))?;
     let document = send(http.get(discovery.clone()), &discovery).await?;
     Ok((http, document))
-}
-
-/// Parses a URL that cannot be impersonated in transit: HTTPS, or HTTP on a loopback address.
-fn secure_url(text: &str) -> Result<Url, String> {
-    let url = Url::parse(text).ok();
-    let is_safe = |url: &Url| url.scheme() == "https" || (url.scheme() == "http" && is_loopback(url));
-    url.filter(is_safe).ok_or_else(|| {
-        format!("invalid address `{text}`: expected `https://...`, or `http://...` on this machine")
-    })
 }
 
 /// Returns the address of an issuer's keys.

@@ -2,7 +2,6 @@
 
 use std::error::Error;
 use std::io;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{TenantId, is_name};
 use anthill_contracts::ports::services::{PAGE_ROWS_MAX, TENANT_HEADER};
+use anthill_endpoint::http::{is_loopback, root_cause};
 use axum::body::Bytes;
 use reqwest::header::{ACCEPT_ENCODING, AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION};
 use reqwest::redirect::Policy;
@@ -354,16 +354,6 @@ pub(super) fn base_url(address: &Address) -> Result<Url, String> {
     })
 }
 
-/// Whether a URL's host is `localhost` or a loopback address.
-pub fn is_loopback(url: &Url) -> bool {
-    let host = url.host_str().unwrap_or_default();
-    let address = host
-        .trim_start_matches('[')
-        .trim_end_matches(']')
-        .parse::<IpAddr>();
-    host == "localhost" || address.is_ok_and(|address| address.is_loopback())
-}
-
 /// Returns the headers that are sent with every request.
 fn default_headers(key: Option<&str>) -> Result<HeaderMap, UserError> {
     let mut headers = HeaderMap::new();
@@ -399,13 +389,4 @@ fn tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> 
         Some(held) => tls_error(held),
         None => error.downcast_ref().or_else(|| tls_error(error.source()?)),
     }
-}
-
-/// Returns the message of an error's root cause, which usually comes from the operating system.
-pub fn root_cause(error: &reqwest::Error) -> String {
-    let mut cause: &dyn Error = error;
-    while let Some(deeper) = cause.source() {
-        cause = deeper;
-    }
-    cause.to_string()
 }

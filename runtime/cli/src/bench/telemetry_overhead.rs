@@ -27,8 +27,8 @@ use super::process::cpu_seconds;
 use super::{BenchOptions, BenchRig, MedianEstimate, SampleSpread, noop_job, run_to_end, scraped_value};
 use crate::config::Config;
 use crate::metrics::SPANS;
-use crate::services::traces::TraceExportHandle;
 use crate::telemetry;
+use anthill_host::services::traces::TraceExportHandle;
 
 /// The number of concurrent no-op jobs, high enough that the first and last trace exports are a negligible cost.
 const CONCURRENT_JOBS: usize = 5;

@@ -13,7 +13,7 @@ use anthill_contracts::ports::program::Program;
 use anthill_contracts::ports::services::BundleRow;
 use anthill_contracts::ports::store::{JobFilter, Store, StoreError};
 use anthill_contracts::ports::tool::ToolRun;
-use anthill_daemon::policy::{self, Author, PolicyFile};
+use anthill_host::policy::{self, Author, PolicyFile};
 use anthill_store::NodeDirectory;
 use comfy_table::Table;
 use serde::Serialize;
@@ -26,6 +26,7 @@ use crate::invocation::CliInvocation;
 use crate::{blocking, boot, bundles, connect, display, evals, tables};
 
 mod grants;
+#[cfg(feature = "mcp")]
 mod servers;
 
 /// The number of most recent jobs whose bundles are listed.
@@ -39,7 +40,13 @@ pub(super) fn perform(
     match command {
         BundleCommand::Check { dir } => check(&dir, &common.invocation(), console),
         BundleCommand::Show { bundle } => show(&resolve_bundle(common, bundle.as_deref())?, console),
+        #[cfg(not(feature = "mcp"))]
+        BundleCommand::Install { .. } | BundleCommand::Lock { .. } => {
+            Err(anthill_host::features::missing("preparing MCP servers", "mcp").into())
+        }
+        #[cfg(feature = "mcp")]
         BundleCommand::Install { dir } => servers::install(common, &dir, console),
+        #[cfg(feature = "mcp")]
         BundleCommand::Lock { dir, tenant } => servers::lock(common, &dir, &tenant, console),
         BundleCommand::List => list(common, console),
         BundleCommand::Version(command) => change_version(common, command, console),

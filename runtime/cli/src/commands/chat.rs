@@ -20,7 +20,7 @@ use anthill_contracts::ports::conversations::{
     MessageSource, NewMessage, TurnEnd,
 };
 use anthill_contracts::ports::services::Uploads;
-use anthill_daemon::os_signals::OsSignals;
+use anthill_host::os_signals::OsSignals;
 use clap::Args;
 use futures::StreamExt as _;
 use rustix::termios::{QueueSelector, tcflush};

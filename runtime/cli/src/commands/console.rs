@@ -29,7 +29,7 @@ pub(super) fn open(
             console.line(format!("  {}", display::sanitize_line(&link)))?;
         }
         if is_opened && let Err(error) = open_in_browser(&link) {
-            anthill_daemon::notices::warning(&format!(
+            anthill_host::notices::warning(&format!(
                 "cannot open a browser: {error}; open the link yourself"
             ));
         }

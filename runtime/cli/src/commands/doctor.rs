@@ -19,8 +19,8 @@ use anthill_contracts::ports::model::{ModelError, Models};
 use anthill_contracts::ports::sources::{DocumentListing, InputSources as _};
 use anthill_contracts::ports::store::Close;
 use anthill_contracts::ports::workspace::WITHOUT_VIEW;
-use anthill_daemon::static_model::StaticModelSource;
 use anthill_documents::SourceLimits;
+use anthill_host::static_model::StaticModelSource;
 use anthill_models::Registry;
 use anthill_programs::SandboxEnforcement;
 use rustix::process::{Resource, getrlimit};
@@ -123,7 +123,7 @@ pub(super) fn doctor(
         coding_agents_check(),
     ];
     checks.extend(memory_check());
-    let noexec = anthill_daemon::bundles::noexec_warnings(&config.data.dir).into_iter();
+    let noexec = anthill_host::bundles::noexec_warnings(&config.data.dir).into_iter();
     checks.extend(noexec.map(|warning| DoctorCheck::new("mounts", DoctorVerdict::Warning, warning)));
     checks.extend(data_dir_checks(config, &setting.call, &clock));
     checks.extend(database::checks(arguments.store.as_deref())?);
@@ -155,7 +155,7 @@ pub(super) fn doctor(
 /// Reports which coding agents are installed. A missing one is no warning, because few jobs need them.
 fn coding_agents_check() -> DoctorCheck {
     let states = KNOWN_AGENTS.iter().map(|agent| {
-        if anthill_daemon::bundles::has_program(agent.program) {
+        if anthill_host::bundles::has_program(agent.program) {
             format!("`{}` is installed", agent.name)
         } else {
             format!(
@@ -167,7 +167,7 @@ fn coding_agents_check() -> DoctorCheck {
     let detail = states.collect::<Vec<_>>().join("; ");
     let is_used = KNOWN_AGENTS
         .iter()
-        .any(|agent| anthill_daemon::bundles::has_program(agent.program));
+        .any(|agent| anthill_host::bundles::has_program(agent.program));
     if is_used && node_version().is_none_or(|version| version < NODE_VERSION_MIN) {
         let detail =
             format!("{detail}; install Node.js {NODE_VERSION_MIN} or later, and put it first in PATH");

@@ -11,10 +11,11 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::services::CallerServices;
-use anthill_daemon::os_signals::{OsSignals, exit_immediately};
 use anthill_daemon::serve::Daemon;
+use anthill_host::os_signals::{OsSignals, exit_immediately};
 use tokio::sync::{mpsc, oneshot};
 
+#[cfg(feature = "mcp")]
 use crate::boot::mcp::{self, ConnectServices, PathBase};
 use crate::commands::GlobalOptions;
 use crate::console::CommandFailure;
@@ -31,6 +32,7 @@ const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(500);
 const DRAIN_MS_MAX: u64 = 20_000;
 
 /// Serves one client until it closes standard input, or until an OS signal arrives.
+#[cfg(feature = "mcp")]
 pub(super) fn serve(common: &GlobalOptions, tenant: Option<&TenantId>) -> Result<u8, CommandFailure> {
     let setting = common.load_settings(None)?;
     blocking::block_on_all_cores(async {

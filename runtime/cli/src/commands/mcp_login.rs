@@ -7,10 +7,11 @@ use std::time::Duration;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
-use anthill_daemon::config::Config;
+use anthill_host::config::Config;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
+#[cfg(feature = "mcp")]
 use crate::boot::mcp::client::{Client, PendingLogin};
 use crate::commands::GlobalOptions;
 use crate::console::{CommandFailure, Console};
@@ -43,6 +44,7 @@ pub struct ServerArguments {
 }
 
 /// Creates the MCP client that commands use.
+#[cfg(feature = "mcp")]
 pub(super) fn client(config: &Config) -> Client {
     boot::mcp_client(
         Arc::new(bundles::program_host(&config.data.dir).with_network(config.network.rules())),
@@ -51,6 +53,7 @@ pub(super) fn client(config: &Config) -> Client {
     )
 }
 
+#[cfg(feature = "mcp")]
 pub(super) fn perform(
     common: &GlobalOptions,
     command: &LoginCommand,
@@ -119,6 +122,7 @@ pub(super) fn perform(
 }
 
 /// Sends the user to the login page, and returns the URL to which their browser was redirected.
+#[cfg(feature = "mcp")]
 async fn prompt_for_redirect(login: &PendingLogin) -> String {
     notices::notice("Open this page to log in:");
     notices::notice(login.url());

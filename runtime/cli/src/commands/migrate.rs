@@ -11,6 +11,7 @@ use serde::Serialize;
 use crate::commands::{GlobalOptions, backup};
 use crate::config::ClusterConfig;
 use crate::console::{CommandFailure, Console};
+#[cfg(feature = "cluster")]
 use crate::services::migration::{self, MigrationSummary};
 use crate::{blocking, boot, display};
 
@@ -24,6 +25,7 @@ pub struct MigrateArguments {
 }
 
 /// The result of `anthill migrate`.
+#[cfg(feature = "cluster")]
 #[derive(Serialize)]
 struct MigrateReport {
     data_dir: String,
@@ -34,6 +36,7 @@ struct MigrateReport {
 }
 
 /// Moves the data directory, or finishes an interrupted move.
+#[cfg(feature = "cluster")]
 pub(super) fn migrate(
     common: &GlobalOptions,
     arguments: &MigrateArguments,
@@ -77,6 +80,7 @@ pub(super) fn migrate(
     Ok(0)
 }
 
+#[cfg(feature = "cluster")]
 fn print_report(report: &MigrateReport, console: &mut Console) -> Result<(), CommandFailure> {
     let dir = display::sanitize_line(&report.data_dir);
     let database = &report.database;

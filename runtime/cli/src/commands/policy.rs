@@ -10,7 +10,7 @@ use anthill_contracts::id::TenantId;
 use anthill_contracts::job::call::PolicyDecision;
 use anthill_contracts::ports::policy::PolicyRuling;
 use anthill_contracts::ports::tool::EffectClass;
-use anthill_daemon::policy::{self, Author, CaseUsage, Explanation, PolicyCase, PolicyFile, RuleResult};
+use anthill_host::policy::{self, Author, CaseUsage, Explanation, PolicyCase, PolicyFile, RuleResult};
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 

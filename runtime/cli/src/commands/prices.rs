@@ -9,7 +9,7 @@ use anthill_contracts::id::ModelName;
 use anthill_contracts::job::budget::{Millis, Usd};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::model::{Price, Rates};
-use anthill_daemon::{prices, read_file};
+use anthill_host::{prices, read_file};
 use anthill_models::PriceTable;
 use clap::Subcommand;
 use serde_json::json;

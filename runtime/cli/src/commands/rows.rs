@@ -3,7 +3,7 @@
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::table::TableFormat;
-use anthill_daemon::table_file;
+use anthill_host::table_file;
 
 pub(super) use self::corrections::{CorrectArguments, correct};
 use super::{GlobalOptions, prefix};

@@ -249,7 +249,7 @@ fn warn_about_policy(setting: &CommandContext, spec: &JobSpec) {
     let (Ok(roles), Ok(policy)) = (bundles::roles_for_job(spec), boot::policy(&setting.config)) else {
         return;
     };
-    for name in anthill_daemon::policy::unknown_tool_names(&policy.settings().file, &roles) {
+    for name in anthill_host::policy::unknown_tool_names(&policy.settings().file, &roles) {
         let meant =
             anthill_bundle::parse_file::nearest(name, roles.bundle().tools.keys().map(String::as_str));
         if setting.has_policy_flag || meant.is_some() {

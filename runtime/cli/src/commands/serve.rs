@@ -2,8 +2,8 @@
 
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::run::JobEnd;
-use anthill_daemon::os_signals::{OsSignals, exit_immediately};
 use anthill_daemon::serve::{Daemon, DaemonStartInfo};
+use anthill_host::os_signals::{OsSignals, exit_immediately};
 use serde_json::json;
 use tokio::task::JoinSet;
 
@@ -36,9 +36,7 @@ pub(super) fn serve_with(
     let log = telemetry::log_filter(&setting.config.telemetry, telemetry::DAEMON_LOG)?;
     setting.log.change(log);
     if setting.config_file.is_none() && std::path::Path::new("anthill.toml").is_file() {
-        anthill_daemon::notices::warning(
-            "`anthill.toml` is not read: pass `--config anthill.toml` to use it",
-        );
+        anthill_host::notices::warning("`anthill.toml` is not read: pass `--config anthill.toml` to use it");
     }
     blocking::block_on_all_cores(async { Box::pin(run(setting, console, when_ready)).await })
 }

@@ -10,8 +10,8 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::extracted_text::{FOLDER, TextRef};
 use anthill_contracts::ports::services::JobReads;
-use anthill_daemon::generated_files::record;
-use anthill_daemon::notices;
+use anthill_host::generated_files::record;
+use anthill_host::notices;
 
 use super::{not_writable_error, prepare_folder};
 use crate::console::CommandFailure;

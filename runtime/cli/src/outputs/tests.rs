@@ -4,8 +4,8 @@
 use anthill_contracts::job::document::SkipReason;
 use anthill_contracts::job::spec::InputSpec;
 use anthill_contracts::ports::sources::InputSources as _;
-use anthill_daemon::generated_files::{exclude_from_inputs, excluded_paths, job_config_path};
 use anthill_documents::{FolderSources, SourceLimits};
+use anthill_host::generated_files::{exclude_from_inputs, excluded_paths, job_config_path};
 
 use super::*;
 

@@ -10,7 +10,7 @@ use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::table::TableFormat;
 use anthill_contracts::ports::services::JobReads;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
-use anthill_daemon::table_file;
+use anthill_host::table_file;
 
 use crate::console::CommandFailure;
 use crate::export::{self, report};

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::store::StoreError;
-use anthill_postgres::Database;
 use anthill_store::NodeDirectory;
 
 use crate::config::Config;
+use crate::database::{Database, check_finished};
 use crate::notices;
 use crate::services::health::Vitals;
 
@@ -36,6 +36,6 @@ pub(super) async fn open(
             migrated => break migrated?,
         }
     }
-    anthill_postgres::migration::check_finished(&database).await?;
+    check_finished(&database).await?;
     Ok(Some((database, NodeDirectory::lock(&config.data.dir)?)))
 }

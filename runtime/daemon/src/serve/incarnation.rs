@@ -36,11 +36,8 @@ use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::control::{AuditedControl, ControlStore};
 use anthill_contracts::ports::store::Store;
+use anthill_fleet::Enrollment;
 use anthill_otp::tasks::{TaskSupervisor, TaskSupervisorBuilder};
-use anthill_postgres::Database;
-use anthill_postgres::control::PgControl;
-use anthill_postgres::facts::PgFacts;
-use anthill_postgres::store::PgStore;
 use anthill_store::{NodeDirectory, SqliteStore};
 use anthill_text::network::NetworkRules;
 use rustix::process::geteuid;
@@ -49,6 +46,7 @@ use tokio::time::sleep;
 use crate::builder::{DaemonParts, NodeBuilder, SharedStores};
 use crate::certificate::DaemonCertificate;
 use crate::config::{Config, LiveConfig};
+use crate::database::{self, Database};
 use crate::local_node::LocalNode;
 use crate::policy::LivePolicy;
 use crate::reload::Startup;
@@ -58,7 +56,7 @@ use crate::services::admission::needs::NodeResources;
 use crate::services::bundles::PushedBundles;
 use crate::services::cluster::Cluster;
 use crate::services::files::DaemonFiles;
-use crate::services::fleet::{ClusterFleet, FleetParts, FleetService};
+use crate::services::fleet::{ClusterFleet, FleetParts, FleetService, enroll};
 use crate::services::gateway::{GatewayParts, GatewayService};
 use crate::services::gc::{Collector, CollectorArguments};
 use crate::services::health::integrity::REBUILDING;
@@ -126,7 +124,7 @@ impl DaemonContext {
         let data_dir = &startup.config.data.dir;
         let (database, directory) = super::database::open(&startup.config, &vitals).await?.unzip();
         let control: Arc<dyn AuditedControl> = match &database {
-            Some(database) => Arc::new(PgControl::new(database.clone())),
+            Some(database) => database::control(database),
             None => Arc::new(crate::boot::open_control(data_dir)?),
         };
         let uploads = DaemonFiles::open(data_dir, database.as_ref())?;
@@ -193,15 +191,31 @@ impl DaemonContext {
         self.database.is_some() || SqliteStore::is_at(&self.data_dir)
     }
 
-    /// Opens the journals in the database, if the daemon is a node of a cluster.
-    fn shared_stores(&self, config: &Config, patient: Option<&Database>) -> Option<SharedStores> {
+    /// Opens the journals in the database, if the daemon is a node of a cluster. `enrolled` is set while the node starts.
+    fn shared_stores(
+        &self,
+        config: &Config,
+        patient: Option<&Database>,
+        enrolled: Arc<OnceLock<Enrollment>>,
+    ) -> Option<SharedStores> {
         let name = config.cluster.node_name(&self.data_dir);
-        let store = PgStore::open(self.database.as_ref()?, Arc::clone(&self.clock), &name);
+        let [prompt, retrying] = database::journals(self.database.as_ref()?, Arc::clone(&self.clock), &name);
+        let facts = database::facts(patient?);
+        let config = config.clone();
+        let control = Arc::clone(&self.control);
+        let clock = Arc::clone(&self.clock);
         Some(SharedStores {
-            patient: Arc::new(store.patient()),
-            prompt: Arc::new(store),
+            patient: retrying,
+            prompt,
             open_sources: self.uploads.open_sources(self.live.clone(), patient?)?,
-            facts: Arc::new(PgFacts::new(patient?.clone())),
+            open_archive: Box::new(move |knowledge| {
+                Box::pin(async move {
+                    let (enrollment, archive) =
+                        enroll(&config, &*knowledge, &*control, facts, &clock).await?;
+                    enrolled.get_or_init(|| enrollment);
+                    Ok(archive)
+                })
+            }),
             control: Arc::clone(&self.control) as _,
         })
     }
@@ -245,12 +259,13 @@ impl Incarnation {
     ) -> Result<Self, UserError> {
         let mut ruled = context.reloader.lock_active().await;
         let config = &ruled.config;
+        let enrolled = Arc::new(OnceLock::new());
         let builder = NodeBuilder::new(config).with_daemon_parts(DaemonParts {
             policy: Arc::clone(&context.policy),
             node_id: cluster.node_id(),
             lease_validity: cluster.lease_validity(),
             clock: Arc::clone(&context.clock),
-            stores: context.shared_stores(config, patient),
+            stores: context.shared_stores(config, patient, Arc::clone(&enrolled)),
         });
         let local_node = Box::pin(builder.start()).await?;
         let parts = ReloadTargets {
@@ -263,7 +278,7 @@ impl Incarnation {
             policy: Arc::clone(&context.policy),
             local_node,
         };
-        let opened = Self::open(context, config, &parts, cluster).await;
+        let opened = Self::open(context, config, &parts, cluster, enrolled.get().cloned()).await;
         if opened.is_ok() {
             ruled.targets = Some(parts);
         } else {
@@ -278,6 +293,7 @@ impl Incarnation {
         config: &Config,
         parts: &ReloadTargets,
         cluster: &Cluster,
+        enrollment: Option<Enrollment>,
     ) -> Result<Self, UserError> {
         let ReloadTargets {
             local_node,
@@ -301,7 +317,7 @@ impl Incarnation {
         context.private_paths.follow(cluster, control);
         // Apply pending control changes before any job starts, including those that were confirmed before
         // their subscribers registered.
-        let fleet = build_fleet_service(context, config, local_node, cluster);
+        let fleet = build_fleet_service(context, config, local_node, cluster, enrollment);
         cluster.apply_changes().await?;
         let knowledge = build_knowledge_service(context, config, local_node, jobs, &fleet);
         let inspector = Arc::new(build_inspector(context, parts, cluster, &knowledge));
@@ -694,10 +710,11 @@ fn build_fleet_service(
     config: &Config,
     own: &LocalNode,
     cluster: &Cluster,
+    enrollment: Option<Enrollment>,
 ) -> FleetService {
     let join = |enrollment| ClusterFleet::new(cluster.clone(), enrollment, Arc::clone(&context.control) as _);
     FleetService::new(FleetParts {
-        cluster_fleet: own.enrollment.clone().map(join),
+        cluster_fleet: enrollment.map(join),
         folder: context.data_dir.join(anthill_fleet::FLEET_DIR),
         config: config.fleet.clone(),
         knowledge: own.node.knowledge().clone(),

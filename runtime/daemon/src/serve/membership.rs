@@ -12,10 +12,9 @@ use anthill_contracts::job::event::{BASE_FORMAT, EVENT_FORMAT};
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::cluster::NodeCard;
 use anthill_contracts::ports::store::StoreError;
-use anthill_postgres::coordinator::PgCoordinator;
-use anthill_postgres::{Database, FORMAT_KEY};
 
 use crate::config::Config;
+use crate::database::{self, Database, FORMAT_KEY};
 use crate::notices;
 use crate::services::cluster::{Cluster, ClusterArguments};
 
@@ -41,12 +40,12 @@ pub(super) async fn join(
         formats: [(FORMAT_KEY.to_owned(), EVENT_FORMAT.into())].into(),
         ..NodeCard::default()
     };
-    let coordinator = PgCoordinator::new(prompt);
+    let [coordinator, patient] = database::coordinators(prompt, patient);
     let arguments = ClusterArguments {
         node_id,
         card,
-        patient: Arc::new(coordinator.with_database(patient)),
-        prompt: Arc::new(coordinator),
+        patient,
+        prompt: coordinator,
         clock,
     };
     let cluster = Cluster::join(arguments).await?;

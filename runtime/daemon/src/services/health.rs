@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use crate::database::Database;
 use anthill_actors::gate::slots::SlotScheduler;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -20,7 +21,6 @@ use anthill_contracts::ports::operations::DaemonHealth;
 use anthill_contracts::ports::store::JobFilter;
 use anthill_knowledge::KnowledgeHandle;
 use anthill_otp::tasks::TaskSupervisorBuilder;
-use anthill_postgres::Database;
 use anthill_store::{Engine, SqliteStore};
 use anthill_supervisors::node::Node;
 use tokio::task::JoinSet;

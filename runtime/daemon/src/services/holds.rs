@@ -33,6 +33,7 @@ use tokio::sync::Mutex;
 use tracing::info;
 
 use super::cluster::Cluster;
+use super::hold_rows::encode_hold;
 use super::jobs::JobService;
 use crate::boot;
 
@@ -43,9 +44,7 @@ mod sync;
 
 pub(crate) use names::NameCheckedHolds;
 pub use restore::hold_restored;
-pub(crate) use restore::restored_at;
 use sync::AppliedHolds;
-pub(crate) use sync::stored_holds;
 
 /// The dependencies of the hold service.
 pub struct HoldServiceArguments {
@@ -188,7 +187,7 @@ impl HoldServiceInner {
         let row = ControlRow {
             name: name.clone(),
             version: stored.version,
-            value: sync::encode_hold(hold.clone(), stored.kill)?,
+            value: encode_hold(hold.clone(), stored.kill)?,
         };
         // If the hold already exists, abort the calls in its scope before writing, so that a kill works even
         // if the disk is full.

@@ -34,6 +34,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
+use super::key_holders::caller_name;
 use super::peers::CurrentMembership;
 use super::rows;
 use crate::boot;
@@ -252,14 +253,6 @@ impl Keys {
             caller: caller.clone(),
         })
     }
-}
-
-/// Whether a previously authenticated `caller` used an API key that no longer exists.
-pub(super) async fn is_revoked(store: &dyn ControlStore, caller: &Caller) -> Result<bool, UserError> {
-    let Some(id) = caller.name.strip_prefix(&caller_name("")) else {
-        return Ok(false);
-    };
-    Ok(store.get(ControlSpace::Keys, id.to_owned()).await?.is_none())
 }
 
 impl Identities for Keys {
@@ -606,11 +599,6 @@ fn time_of_use(row: &ControlRow) -> Option<Timestamp> {
     Some(Timestamp(u64::from_be_bytes(
         row.value.as_slice().try_into().ok()?,
     )))
-}
-
-/// Returns the caller name of a key's holder.
-fn caller_name(id: &str) -> String {
-    format!("key {id}")
 }
 
 /// One caller's handle for managing API keys.

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use crate::database::Database;
 use crate::services::jobs::JobService;
 use anthill_actors::gate::budgets::TenantBudgets;
 use anthill_contracts::codes;
@@ -18,7 +19,6 @@ use anthill_contracts::ports::operations::{
 };
 use anthill_contracts::ports::services::PortFuture;
 use anthill_models::Registry;
-use anthill_postgres::Database;
 use anthill_scheduling::periods::nearly_spent;
 
 use crate::certificate::DaemonCertificate;

@@ -17,14 +17,16 @@ use anthill_contracts::ports::store::{
     AuditReport, Close as _, JobStatus, JournalStore as _, ReadModels as _, StoreError,
 };
 use anthill_postgres::control::PgControl;
+use anthill_postgres::files::PgFiles;
 use anthill_postgres::migration::{self, MigrationTarget};
 use anthill_postgres::store::PgStore;
 use anthill_postgres::{Database, DatabaseUrl};
 use anthill_store::{ControlDb, NodeDirectory, SqliteStore, StoreOptions};
+use anthill_store::{LocalFileStore, UploadFolder};
 use futures::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 
-use super::{files, fleet};
+use super::fleet;
 use crate::boot;
 use crate::config::Config;
 
@@ -175,7 +177,8 @@ impl DirectoryMigration<'_> {
         (self.progress)("moving keys, uploads, bundles and knowledge".to_owned());
         let control = PgControl::new(database.clone());
         let records = control.import(&self.control).await?;
-        let files = files::import(dir, database).await?;
+        let uploads = LocalFileStore::new(Arc::new(UploadFolder::open(dir)?));
+        let files = PgFiles::import(database.clone(), uploads).await?;
         let facts = fleet::import(self.config, database, &control).await? as u64;
 
         (self.progress)("verifying the database".to_owned());

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use super::conversations::ConversationService;
+use crate::database::Database;
 use crate::services::holds::{HoldService, NameCheckedHolds};
 use crate::services::jobs::JobService;
 use crate::services::knowledge::KnowledgeService;
@@ -20,7 +21,6 @@ use anthill_contracts::ports::inspection::Inspection;
 use anthill_contracts::ports::services::{BundleControl, CallerServices, ServiceProvider};
 use anthill_contracts::ports::store::StoreError;
 use anthill_knowledge::KnowledgeHandle;
-use anthill_postgres::Database;
 use futures::future::BoxFuture;
 
 use crate::config::LiveConfig;

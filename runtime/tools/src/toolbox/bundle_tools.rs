@@ -160,7 +160,9 @@ impl BundleToolRunner {
         args: &Value,
     ) -> WriteOutcome {
         let Some(client) = &self.ports.mcp else {
-            return WriteOutcome::Blocked(AgentFailure::defect("this node has no MCP client"));
+            return WriteOutcome::Blocked(AgentFailure::defect(
+                "MCP tools need the Cargo feature `mcp`, and anthill was built without it",
+            ));
         };
         match client.call(context, tool, call, args).await {
             WriteOutcome::NoEffect(text) => WriteOutcome::NoEffect(truncate_failure(&text)),

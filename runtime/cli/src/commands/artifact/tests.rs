@@ -7,7 +7,7 @@ use anthill_contracts::job::artifact::{ArtifactVersion, ContentTrust};
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::event::{JobEvent, Reuse};
 use anthill_contracts::ports::clock::SystemClock;
-use anthill_daemon::services::jobs::stored_job_reads;
+use anthill_host::services::jobs::stored_job_reads;
 use anthill_kit::jobs::append_frames;
 use anthill_store::{SqliteStore, StoreOptions};
 

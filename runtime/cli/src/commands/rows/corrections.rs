@@ -13,8 +13,8 @@ use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::knowledge::verdict::{JobVerdict, lesson_text};
 use anthill_contracts::ports::services::JobReads;
 use anthill_contracts::ports::sources::InputSources as _;
-use anthill_daemon::table_file::unescape_formula;
 use anthill_documents::SourceLimits;
+use anthill_host::table_file::unescape_formula;
 use serde_json::{Value, json};
 
 use crate::commands::{GlobalOptions, prefix};

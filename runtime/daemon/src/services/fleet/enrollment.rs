@@ -8,11 +8,10 @@ use anthill_contracts::ports::control::ControlStore;
 use anthill_contracts::ports::knowledge::{FactArchive, KnowledgeStore};
 use anthill_fleet::{Credentials, Enrollment, FLEET_DIR, Roster};
 use anthill_knowledge::{ArchiveClient, archive_store, claim_node_number};
-use anthill_postgres::Database;
-use anthill_postgres::facts::PgFacts;
 
 use crate::boot;
 use crate::config::Config;
+use crate::database::{self, Database};
 
 /// Assigns a starting node its number and certificate. The knowledge actor needs the returned archive before it writes
 /// anything.
@@ -45,7 +44,7 @@ pub async fn import(
         Roster::import(control, &credentials).await?;
     }
     match boot::open_knowledge_read_only(config)? {
-        Some(store) => archive_store(&store, &PgFacts::new(database.clone())).await,
+        Some(store) => archive_store(&store, &*database::facts(database)).await,
         None => Ok(0),
     }
 }

@@ -15,7 +15,7 @@ use anthill_store::{SqliteStore, StoreOptions};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::services::jobs::testing::{Journal, store_with};
+use crate::services::test_journal::{Journal, store_with};
 
 #[test]
 fn a_job_is_removed_by_age_or_quota() {

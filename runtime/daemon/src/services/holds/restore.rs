@@ -8,21 +8,13 @@ use anthill_contracts::ports::control::{ControlChange, ControlRow, ControlSpace,
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::{AuditEntry, Hold, WorkScope};
 use anthill_contracts::ports::store::StoreError;
-use anthill_postgres::Database;
-use anthill_postgres::control::PgControl;
 
-use super::{row_name, sync};
+use super::row_name;
 use crate::boot;
 use crate::config::Config;
+use crate::database::{self, Database};
+use crate::services::hold_rows::{RESTORED_ROW, encode_hold};
 use crate::services::rows;
-
-/// The row of [`ControlSpace::Settings`] with the time of the last restore.
-const RESTORED_ROW: &str = "restored";
-
-/// Returns when the data was last restored.
-pub(crate) async fn restored_at(control: &dyn ControlStore) -> Result<Option<Timestamp>, StoreError> {
-    Ok(rows::load(control, ControlSpace::Settings, RESTORED_ROW).await?.1)
-}
 
 /// Records that the configured database or data directory was just restored, and places holds on its writes and
 /// triggers.
@@ -32,7 +24,7 @@ pub async fn hold_restored(config: &Config, now: Timestamp) -> Result<(), UserEr
     };
     let database = Database::new(url)?;
     database.prepare_restored(LABELS_FORMAT).await?;
-    place_restore_holds(&PgControl::new(database), now).await
+    place_restore_holds(&*database::control(&database), now).await
 }
 
 async fn place_restore_holds(control: &dyn ControlStore, now: Timestamp) -> Result<(), UserError> {
@@ -77,7 +69,7 @@ async fn place_restore_holds(control: &dyn ControlStore, now: Timestamp) -> Resu
             let row = ControlRow {
                 name: name.clone(),
                 version: version(ControlSpace::Holds, &name).await?,
-                value: sync::encode_hold(hold.clone(), None)?,
+                value: encode_hold(hold.clone(), None)?,
             };
             if control
                 .record(entry.clone(), Some(ControlChange::Swap(ControlSpace::Holds, row)))

@@ -3,16 +3,14 @@
 use std::collections::BTreeMap;
 
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::TenantId;
-use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
+use anthill_contracts::ports::control::ControlSpace;
 use anthill_contracts::ports::operations::{Degradation, Hold};
 use anthill_contracts::ports::store::StoreError;
 use anthill_contracts::stored;
-use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use super::{HoldServiceInner, encode, row_name};
+use super::{HoldServiceInner, row_name};
+use crate::services::hold_rows::{decode_hold, restored_at};
 use crate::services::rows;
 
 /// The hold rows as this node last applied them, by name.
@@ -24,13 +22,6 @@ pub(super) struct StoredHold {
     pub(super) version: u64,
     /// In a cluster, a random ID for the last `kill` command. A node aborts the calls in the hold's scope when this changes.
     pub(super) kill: Option<u128>,
-}
-
-/// The stored value of a hold that has a kill ID. The row of any other hold contains only the `Hold`.
-#[derive(Serialize, Deserialize)]
-struct HoldWithKill {
-    kill: u128,
-    hold: Hold,
 }
 
 impl HoldServiceInner {
@@ -55,8 +46,7 @@ impl HoldServiceInner {
         }
         // Load the restore time here: it is stored before a restore's holds, and must be in memory before
         // they are lifted.
-        self.holds
-            .set_restored_at(super::restored_at(&*self.control).await?);
+        self.holds.set_restored_at(restored_at(&*self.control).await?);
         *applied = current;
         for hold in lifted.values() {
             self.holds.remove(hold);
@@ -82,48 +72,4 @@ impl HoldServiceInner {
         self.levels.restore(known);
         Ok(versions)
     }
-}
-
-pub(crate) async fn stored_holds(control: &dyn ControlStore) -> Result<Vec<Hold>, StoreError> {
-    let mut holds = Vec::new();
-    for row in rows::all(control, ControlSpace::Holds).await? {
-        holds.extend(decode_hold(&row)?.map(|(hold, _)| hold));
-    }
-    Ok(holds)
-}
-
-/// Encodes the value of a hold's row.
-pub(super) fn encode_hold(hold: Hold, kill: Option<u128>) -> Result<Vec<u8>, UserError> {
-    match kill {
-        Some(kill) => encode(&HoldWithKill { kill, hold }),
-        None => encode(&hold),
-    }
-}
-
-/// Decodes a row into its hold and the ID of its last `kill`, if any. A damaged row is not skipped, because that would start
-/// work that a person has stopped. It becomes a hold on the scope in the row's name, until an operator lifts it.
-fn decode_hold(row: &ControlRow) -> Result<Option<(Hold, Option<u128>)>, StoreError> {
-    if let Ok(HoldWithKill { kill, hold }) = rmp_serde::from_slice(&row.value) {
-        return Ok(Some((hold, Some(kill))));
-    }
-    let error = match stored::decode("the record of a hold", &row.value) {
-        Ok(hold) => return Ok(Some((hold, None))),
-        Err(error @ StoreError::TooNew { .. }) => return Err(error),
-        Err(error) => error,
-    };
-    warn!(hold = row.name, %error, "the record of a hold is damaged");
-    Ok(hold_from_row_name(row).map(|hold| (hold, None)))
-}
-
-fn hold_from_row_name(row: &ControlRow) -> Option<Hold> {
-    let (tenant, scope) = row.name.split_once('/')?;
-    let tenant = Some(tenant).filter(|tenant| !tenant.is_empty());
-    Some(Hold {
-        scope: scope.parse().ok()?,
-        tenant: tenant.map(str::parse::<TenantId>).transpose().ok()?,
-        by: "a damaged record".to_owned(),
-        because: String::new(),
-        since: Timestamp::default(),
-        warning: None,
-    })
 }

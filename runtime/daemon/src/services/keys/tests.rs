@@ -8,7 +8,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::*;
-use crate::services::peers::testing::two_nodes;
+use crate::services::test_nodes::two_nodes;
 
 const OWNER: u32 = 1000;
 

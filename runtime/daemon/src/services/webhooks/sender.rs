@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use anthill_api::root_cause;
 use anthill_contracts::fault::FaultKind;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::store::StoreError;
 use anthill_contracts::secret::{SecretRef, Vault};
+use anthill_endpoint::http::root_cause;
 use anthill_store::Engine;
 use anthill_text::network::NetworkRules;
 use anthill_tools::toolbox::http_client;

@@ -1,7 +1,7 @@
 //! The limit on the jobs that a report reads.
 
 use super::*;
-use crate::services::jobs::testing::{Journal, store_with};
+use crate::services::test_journal::{Journal, store_with};
 
 #[tokio::test]
 async fn a_truncated_report_is_marked_incomplete() {
