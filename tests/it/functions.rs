@@ -302,3 +302,113 @@ fn a_write_that_exits_with_65_or_cannot_be_imported_is_not_in_doubt() {
         assert!(last.contains(message), "{last}");
     }
 }
+
+/// A tool that reports how many calls its process has taken, and misbehaves as its argument says.
+const COUNTING_TOOL: &str = r#"# anthill: effect = "read"
+# anthill: seconds_max = 5
+# anthill: secrets = { KEY = "file:SECRET" }
+import asyncio, os, sys, time
+CALLS = []
+async def stock(part: str) -> str:
+    """A singular name."""
+    CALLS.append(asyncio.get_running_loop())
+    print("printed for", part)
+    if part == "crash":
+        os._exit(3)
+    if part == "hang":
+        time.sleep(600)
+    if part == "raise":
+        raise KeyError(part)
+    if part == "secret":
+        return os.environ["KEY"]
+    assert CALLS[0] is CALLS[-1] and not sys.stdin.read()
+    return f"call {len(CALLS)}\nof its process"
+"#;
+
+/// Runs a job whose agent calls `stock` with one part after the other. Returns the results of all calls.
+fn call_in_turn(tool: &str, parts: &'static [&'static str]) -> Vec<String> {
+    let server = ModelServer::start(|call| {
+        let done = call.tool_outcomes().len();
+        match parts.get(done) {
+            Some(part) => call.asks(&[ToolAsk {
+                id: &format!("c{done}"),
+                name: "stock",
+                args: &format!(r#"{{"part": "{part}"}}"#),
+            }]),
+            None => call.says("Thanks"),
+        }
+    });
+    let place = place(
+        &server,
+        &[
+            ("p/clerk.md", ROLE),
+            ("p/programs/data.py", "ROWS = iter(['a', 'b'])"),
+        ],
+    );
+    let secret = place.write("secret", "a-secret-of-22-letters\nab\n\"quoted\"");
+    place.write(
+        "p/tools/stock.py",
+        tool.replace("SECRET", &secret.to_string_lossy()),
+    );
+    run(&place, "p").ok();
+    let outcomes = server.calls().pop().expect("a call").tool_outcomes();
+    outcomes.into_iter().map(|(_, result)| result).collect()
+}
+
+#[test]
+fn a_reading_function_keeps_its_process_until_a_call_fails() {
+    let results = call_in_turn(
+        COUNTING_TOOL,
+        &["a", "b", "secret", "crash", "c", "d", "raise", "e", "hang", "f"],
+    );
+    let expected = [
+        "call 1\nof",
+        "call 2\nof",
+        "",
+        "exit code 3",
+        "call 1\n",
+        "call 2\n",
+        "KeyError",
+        "call 1\n",
+        "tool_timeout",
+        "call 1\n",
+    ];
+    assert_eq!(results.len(), expected.len());
+    for (result, expected) in results.iter().zip(expected) {
+        assert!(result.contains(expected), "{results:#?}");
+    }
+    assert!(
+        ["a-secret", "\nab", "quoted"]
+            .iter()
+            .all(|part| !results[2].contains(part)),
+        "{}",
+        results[2]
+    );
+    assert!(!results[6].contains("printed for d"), "{}", results[6]);
+}
+
+#[test]
+fn a_call_finds_no_iterator_file_or_task_of_an_earlier_one() {
+    for (module, body) in [
+        ("ROWS = iter(['a', 'b'])", "return {'found': part in ROWS}"),
+        ("import data", "return {'found': part in data.ROWS}"),
+        (
+            "import os",
+            "return {'found': not os.mkdir(os.environ['TMPDIR'] + '/new')}",
+        ),
+        (
+            "import asyncio",
+            "asyncio.ensure_future(asyncio.sleep(99)); return {'found': len(asyncio.all_tasks()) == 2}",
+        ),
+    ] {
+        let tool = format!(
+            "# anthill: effect = 'read'\n{module}\nasync def stock(part: str):\n    'A singular name.'\n    {body}\n"
+        );
+        let results = call_in_turn(&tool, &["b", "a"]);
+        assert_eq!(results.len(), 2);
+        assert!(
+            results.iter().all(|result| result.contains(r#"{"found": true}"#)),
+            "{results:?}"
+        );
+    }
+}

@@ -484,6 +484,12 @@ impl Process for SandboxedProcess {
         self.is_whole = is_whole;
     }
 
+    fn clear_complaint(&mut self) {
+        self.complaint();
+        self.stderr_tail.clear();
+        self.is_stderr_truncated = false;
+    }
+
     fn reset_output_count(&mut self) {
         self.output_bytes = 0;
     }

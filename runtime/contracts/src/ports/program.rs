@@ -278,6 +278,9 @@ pub trait Process: Send {
     /// Returns the tail of the program's stderr so far.
     fn complaint(&mut self) -> String;
 
+    /// Discards the program's stderr so far, so that a later failure is described by its own output.
+    fn clear_complaint(&mut self) {}
+
     /// Resets the count of output bytes, so that a server's output is limited per request and not over its lifetime.
     fn reset_output_count(&mut self) {}
 

@@ -553,6 +553,9 @@ pub struct TaskProperties {
     pub state: BTreeMap<String, String>,
 }
 
+/// The attribute of [`TaskProperties::state`] that names the calling role, in a job whose bundle defines tools.
+pub const CALLING_ROLE: &str = "anthill-role";
+
 /// The job, task and resources with which a tool call runs.
 #[derive(Clone)]
 pub struct ToolContext {

@@ -30,6 +30,7 @@ use super::output::OUTPUT_BYTES_MAX;
 mod http;
 mod programs;
 mod skills;
+mod warm;
 pub(super) mod web;
 mod writes;
 
@@ -60,6 +61,7 @@ pub struct BundleToolPorts {
 pub(super) struct BundleToolRunner {
     ports: BundleToolPorts,
     http: ToolHttpClients,
+    warm: warm::WarmTools,
     /// Compiled validators, cached by schema.
     validators: Mutex<HashMap<Value, Arc<Validator>>>,
 }
@@ -68,6 +70,7 @@ impl BundleToolRunner {
     pub(super) fn new(ports: BundleToolPorts) -> Self {
         Self {
             http: ToolHttpClients::with_rules(&ports.network),
+            warm: warm::WarmTools::default(),
             ports,
             validators: Mutex::default(),
         }
@@ -96,6 +99,9 @@ impl BundleToolRunner {
         self.check_arguments(tool, args)?;
         let running = async {
             match &tool.run {
+                ToolRun::Program(program) if warm::can_stay_warm(program, context) => {
+                    self.warm.call(&self.ports.programs, program, context, args).await
+                }
                 ToolRun::Program(program) => {
                     let starting = programs::start(&self.ports.programs, program, context, ProgramEnv::new());
                     programs::read(

@@ -1,15 +1,19 @@
-"""Calls a bundle's Python function: `tool NAME` for tools/NAME.py, or `check NAME` for programs/NAME.py."""
+"""Calls a bundle's Python function: `tool NAME` for tools/NAME.py, or `check NAME` for programs/NAME.py.
+
+With ANTHILL_SERVE_CALLS set, a tool takes one call per line of input until a call fails or leaves state behind.
+"""
 
 import ast
 import enum
+import functools
 import importlib.util
 import inspect
 import json
 import os
 import sys
 import traceback
-from collections.abc import Callable, Iterable, Mapping
-from typing import Any
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any, TextIO
 
 REJECTED = 1
 BROKEN = 2
@@ -53,7 +57,6 @@ class GuardReturns(ast.NodeTransformer):
 
 
 def load(folder: str, name: str) -> Callable[..., Any]:
-    sys.path.extend(os.path.abspath(path) for path in ["programs", "."])
     path = os.path.abspath(f"{folder}/{name}.py")
     spec = importlib.util.spec_from_file_location(f"{folder}_{name}", path)
     assert spec is not None
@@ -72,12 +75,32 @@ def load(folder: str, name: str) -> Callable[..., Any]:
     return function
 
 
-def finish(result: Any) -> Any:
+@functools.lru_cache(maxsize=None)  # noqa: UP033
+def event_loop() -> Any:
+    """Returns one loop for all calls, because a module's clients stay bound to the loop that first used them."""
+    import asyncio
+
+    loop = asyncio.new_event_loop()
+    asyncio.set_event_loop(loop)
+    return loop
+
+
+def finish(result: Any, serves: bool = False) -> Any:
     if not inspect.iscoroutine(result):
         return result
-    import asyncio  # Only on demand, because it doubles the time of a call.
+    import asyncio  # Only on demand, because it doubles the time of a start.
 
-    return asyncio.run(result)
+    if not serves:
+        return asyncio.run(result)
+    loop = event_loop()
+    try:
+        return loop.run_until_complete(result)
+    finally:
+        tasks = asyncio.all_tasks(loop)
+        for task in tasks:
+            task.cancel()
+        if tasks:
+            loop.run_until_complete(asyncio.gather(*tasks, return_exceptions=True))
 
 
 def plain(value: Any) -> Any:
@@ -98,19 +121,77 @@ def plain(value: Any) -> Any:
     return vars(value) if " object at 0x" in str(value) else str(value)
 
 
-def tool(function: Callable[..., Any], arguments: dict[str, Any]) -> tuple[int, str]:
+def call(function: Callable[..., Any], arguments: dict[str, Any]) -> Any:
     for name, parameter in inspect.signature(function).parameters.items():
         # JSON Schema counts 2.0 as an integer.
         if parameter.annotation in (int, "int") and isinstance(
             arguments.get(name), float
         ):
             arguments[name] = int(arguments[name])
-    result = finish(function(**arguments))
-    if isinstance(result, str):
-        return 0, result
+    return function(**arguments)
+
+
+def to_json(result: Any) -> str:
     # JSON has no NaN.
     value = json.loads(json.dumps(result, default=plain), parse_constant=lambda _: None)
-    return 0, json.dumps(value, ensure_ascii=False)
+    return json.dumps(value, ensure_ascii=False)
+
+
+def tool(function: Callable[..., Any], arguments: dict[str, Any]) -> tuple[int, str]:
+    result = finish(call(function, arguments))
+    return 0, result if isinstance(result, str) else to_json(result)
+
+
+@functools.lru_cache(maxsize=1)
+def bundle_modules(folder: str, _loaded: int) -> list[Any]:
+    modules = list(sys.modules.values())
+    return [
+        each
+        for each in modules
+        if str(getattr(each, "__dict__", {}).get("__file__")).startswith(
+            folder + os.sep
+        )
+    ]
+
+
+def holds_iterator(folder: str) -> bool:
+    """Whether a module of the bundle holds an iterator or an open file, which the next call would find at its end."""
+    modules = bundle_modules(folder, len(sys.modules))
+    return any(
+        isinstance(value, Iterator)
+        for module in modules
+        for value in list(vars(module).values())
+    )
+
+
+def list_files(folder: str) -> list[tuple[str, int, int]]:
+    found = []
+    for parent, folders, files in os.walk(folder):
+        for name in folders + files:
+            status = os.lstat(path := os.path.join(parent, name))
+            found.append((path, status.st_size, status.st_mtime_ns))
+    return found
+
+
+def serve(
+    function: Callable[..., Any], requests: Iterable[bytes], output: TextIO, folder: str
+) -> None:
+    """Takes calls until one leaves something behind that could change the next one's result."""
+    start = os.getcwd()
+    scratch = os.environ["TMPDIR"]
+    files = list_files(scratch)
+    for line in requests:
+        print(file=output, flush=True)
+        span, arguments = json.loads(line)
+        if span:
+            os.environ["TRACEPARENT"] = span
+        result = finish(call(function, arguments), serves=True)
+        prefix = "" if isinstance(result, str) else "="
+        sys.stdout.flush()
+        print(prefix + to_json(result), file=output, flush=True)
+        if holds_iterator(folder) or list_files(scratch) != files:
+            return
+        os.chdir(start)
 
 
 def check(function: Callable[..., Any], given: dict[str, Any]) -> tuple[int, str]:
@@ -147,12 +228,21 @@ def main() -> int:
     output = os.fdopen(os.dup(1), "w", encoding="utf-8", errors="replace")
     os.dup2(2, 1)
     sys.path.pop(0)
+    sys.path.extend(os.path.abspath(path) for path in ["programs", "."])
+    folder = os.getcwd()
+    serves = os.environ.pop("ANTHILL_SERVE_CALLS", None)
+    # Nor can the function read the requests.
+    requests = os.fdopen(os.dup(0), "rb")
+    empty, other_end = os.pipe()
+    os.close(other_end)
+    os.dup2(empty, 0)
     function = None
     try:
         function = load("tools" if kind == "tool" else "programs", name)
-        code, text = (tool if kind == "tool" else check)(
-            function, json.load(sys.stdin.buffer)
-        )
+        if serves:
+            serve(function, requests, output, folder)
+            return 0
+        code, text = (tool if kind == "tool" else check)(function, json.load(requests))
     except (Exception, SystemExit) as error:
         if isinstance(error, SystemExit) and error.code and function and kind == "tool":
             raise

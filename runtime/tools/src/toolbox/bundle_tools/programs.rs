@@ -46,12 +46,17 @@ pub(super) async fn read(mut process: Box<dyn Process>, input: String) -> Result
     let ProcessEvent::Ended(exit) = collect(&mut *process, input, &mut said).await else {
         return Err(result_too_long());
     };
+    read_outcome(&exit, said)
+}
+
+/// Returns the result of a read-only program that has printed `said` and exited.
+pub(super) fn read_outcome(exit: &ProgramExit, said: Vec<u8>) -> Result<String, ToolOutput> {
     let was_killed = exit.signal.is_some() && exit.excess.is_none();
     if exit.is_cut || was_killed {
         return Err(ToolOutput::unknown(format!("it ended with {}", exit.describe())));
     }
     if exit.code != Some(0) {
-        return Err(ToolOutput::failure(describe_failure(&exit, &said)));
+        return Err(ToolOutput::failure(describe_failure(exit, &said)));
     }
     let text = String::from_utf8(said);
     let text = text.map_err(|_| ToolOutput::failure("invalid result: expected text in UTF-8"))?;
