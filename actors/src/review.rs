@@ -69,6 +69,8 @@ pub struct CriticTask {
     /// The plan node whose work is reviewed.
     pub node: Arc<PlanNode>,
     pub subject: ReviewSubject,
+    /// The posted version with its content, if the blackboard and the store do not have them yet.
+    pub unstored: Option<(Arc<ArtifactVersion>, Blob)>,
     /// The round of work and review, starting at 0.
     pub round: u32,
     /// The work's inputs: an item, or the outputs of other tasks.
@@ -244,6 +246,12 @@ impl CriticBehavior {
         let subject = &self.task.subject;
         let (body, contract) = match &subject.work {
             WorkSource::Reused(body, contract) => (load_blob(ports, *body).await?, contract.clone()),
+            WorkSource::Posted(number)
+                if let Some((version, body)) = &self.task.unstored
+                    && (version.artifact_id, version.version) == (subject.artifact_id, *number) =>
+            {
+                (body.clone(), version.contract.clone())
+            }
             WorkSource::Posted(number) => {
                 let version = fetch_version(ports, subject.artifact_id, *number).await?;
                 let body = match &version.change {

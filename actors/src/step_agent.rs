@@ -157,7 +157,7 @@ pub struct AgentArguments {
     pub setting: Arc<TaskProperties>,
     /// The agent's identity at the gate.
     pub origin: Arc<CallOrigin>,
-    pub ports: AgentPorts,
+    pub ports: Arc<AgentPorts>,
     pub report: ReportSink,
     /// The task's span, which is the parent of the spans of the agent's calls.
     pub span: tracing::Span,

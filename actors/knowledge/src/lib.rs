@@ -14,6 +14,7 @@ use anthill_contracts::id::{JobId, ScopePath, SignalId, TenantId};
 use anthill_contracts::job::choice::{TrackRecord, chosen_signal_id};
 use anthill_contracts::knowledge::recall::{RecallRequest, RunReport, SnapshotRef};
 use anthill_contracts::knowledge::signal::{FactOrigin, Receipt, SignalBody};
+use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::knowledge::{KnowledgeError, ReceiptRow};
 use anthill_gossip::{DeferredGossip, DurabilityBarrier};
 use anthill_otp::mailbox::{Envelope, MailboxPermit};
@@ -190,6 +191,8 @@ enum KnowledgeMessage {
     },
     /// Internal: the maintenance timer has fired.
     Tick,
+    /// Starts writing the pending batch, after the messages that were queued before.
+    Flush,
     /// Internal: the background scan of all facts has finished.
     SurveyFinished {
         surveyed: Box<SurveyResult>,
@@ -205,6 +208,7 @@ struct KnowledgeState {
     node: u64,
     incarnation: u32,
     batch: WriteBatch,
+    started_at: Timestamp,
     archive_queue: ArchiveQueue,
     /// Keys of stored rows whose facts were not loaded. These rows are deleted the next time that facts are removed, rather
     /// than at startup, so that a single start with a wrong clock loses nothing.
@@ -275,7 +279,14 @@ impl Actor for KnowledgeActor {
         mail: Self::Msg,
         state: &mut KnowledgeState,
     ) -> Result<(), ActorProcessingErr> {
+        let mut has_concluded = false;
         for (message, permit) in mail.open() {
+            has_concluded = matches!(
+                message,
+                KnowledgeMessage::Run {
+                    request: RunRequest::Conclude { .. }
+                }
+            );
             state.handle_message(message, permit);
         }
         if state.must_restart() {
@@ -285,6 +296,12 @@ impl Actor for KnowledgeActor {
         state.load_overruled_runs();
         state.report_outages();
         state.persist_breakers();
+        if has_concluded {
+            // Outcomes that are already in the mailbox can share this one's sync.
+            return Ok(state
+                .myself
+                .send_message(Envelope::internal(KnowledgeMessage::Flush))?);
+        }
         state.flush();
         Ok(())
     }
@@ -357,6 +374,7 @@ impl KnowledgeState {
             myself,
             node: node.node,
             incarnation: node.inc,
+            started_at: now,
             batch,
             archive_queue: ArchiveQueue::default(),
             unloaded: keys,
@@ -469,6 +487,7 @@ impl KnowledgeState {
                 self.on_signals_embedded(&signals, vectors);
             }
             KnowledgeMessage::BatchEnded { outcome, waiting } => self.on_batch_ended(outcome, waiting),
+            KnowledgeMessage::Flush => {}
             KnowledgeMessage::Tick => self.on_tick(),
             KnowledgeMessage::SurveyFinished { surveyed } => self.on_survey_finished(*surveyed),
         }
@@ -569,7 +588,7 @@ impl KnowledgeState {
             (Some(_), _) => return drop(reply.send(Err(KnowledgeError::CutGone))),
         };
         self.issue_receipt(&receipt);
-        self.reply_when_durable(receipt, reply, permit);
+        self.reply_when_written(receipt, reply, permit, false);
     }
 
     /// Queues a new receipt for storage and caches it, before it is returned.
@@ -590,8 +609,8 @@ impl KnowledgeState {
             // The receipt of a choice is derived from the job's journal.
             conclusion.receipt.at = conclusion.at;
             self.adopt_receipt(&conclusion.receipt);
-        } else if self.arguments.archive.is_some() {
-            // After a failover the receipt is known only from the job's journal.
+        } else if self.arguments.archive.is_some() || self.may_have_lost(&conclusion.receipt) {
+            // After a failover or a power failure, the receipt is known only from the job's journal.
             self.adopt_receipt(&conclusion.receipt);
         }
         let Some((receipt, is_concluded)) = self.recent.receipts.get_mut(&id) else {
@@ -626,6 +645,13 @@ impl KnowledgeState {
         }
         self.persist_and_replicate(&concluded.facts);
         Ok(())
+    }
+
+    /// Whether a power failure may have lost a job's receipt: an earlier process issued it, and it is too young to have expired.
+    fn may_have_lost(&self, receipt: &Receipt) -> bool {
+        receipt.external.is_none()
+            && receipt.at < self.started_at
+            && self.now().saturating_sub(receipt.at.0) < self.arguments.params.receipt_life_ms
     }
 
     /// Stores a receipt that was not issued here, unless it is already cached.
@@ -904,22 +930,35 @@ impl KnowledgeState {
     }
 
     fn reply_when_durable<T: Send + 'static>(&mut self, answer: T, reply: Reply<T>, permit: MailboxPermit) {
+        self.reply_when_written(answer, reply, permit, true);
+    }
+
+    fn reply_when_written<T: Send + 'static>(
+        &mut self,
+        answer: T,
+        reply: Reply<T>,
+        permit: MailboxPermit,
+        needs_sync: bool,
+    ) {
         if let Some(error) = &self.write_error {
             let _ = reply.send(Err(error.clone()));
             return;
         }
-        self.batch.add_waiter(Box::new(move |outcome| {
-            drop(permit);
-            // A caller that has given up retries with the same id.
-            let _ = reply.send(outcome.map(|()| answer));
-        }));
+        self.batch.add_waiter(
+            Box::new(move |outcome| {
+                drop(permit);
+                // A caller that has given up retries with the same id.
+                let _ = reply.send(outcome.map(|()| answer));
+            }),
+            needs_sync,
+        );
     }
 
     /// Starts writing the pending batch, unless a write is in flight.
     fn flush(&mut self) {
         self.delete_removed_rows();
         self.persist_undo_log();
-        let Some((batch, waiters)) = self.batch.start_write() else {
+        let Some((batch, waiters, needs_sync)) = self.batch.start_write() else {
             return;
         };
         if let Some(error) = &self.write_error {
@@ -936,7 +975,8 @@ impl KnowledgeState {
         let myself = self.myself.clone();
         self.tasks.spawn(async move {
             let outcome = match archiving.await {
-                Ok(()) => store.commit(batch).await,
+                Ok(()) if needs_sync => store.commit(batch).await,
+                Ok(()) => store.commit_unsynced(batch).await,
                 failed => failed,
             };
             for waiter in waiters {

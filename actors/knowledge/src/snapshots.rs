@@ -76,19 +76,19 @@ impl KnowledgeState {
         if self.snapshots.len() > JOBS_MAX {
             self.enforce_snapshot_limits();
         }
-        self.reply_when_durable(snapshot.cut, reply, permit);
+        self.reply_when_written(snapshot.cut, reply, permit, false);
     }
 
     fn store_snapshot(&mut self, job_id: JobId, snapshot: KnowledgeSnapshot) {
         let (key, value) = persistence::snapshot_row(job_id, &snapshot);
-        self.batch.put(key, Some(value));
+        self.batch.put_unsynced(key, Some(value));
         self.snapshots.insert(job_id, snapshot);
     }
 
     pub(super) fn release_snapshot(&mut self, job_id: JobId) {
         if let Some(snapshot) = self.snapshots.remove(&job_id) {
             self.base.release(&snapshot);
-            self.batch.put(persistence::snapshot_key(job_id), None);
+            self.batch.put_unsynced(persistence::snapshot_key(job_id), None);
         }
     }
 
@@ -115,7 +115,7 @@ impl KnowledgeState {
     /// Adds the undo log's changes to the next batch, which also contains the facts that caused them.
     pub(super) fn persist_undo_log(&mut self) {
         for (key, earlier) in self.base.history().take_unsaved() {
-            self.batch.put(
+            self.batch.put_unsynced(
                 persistence::record_key(key),
                 earlier.as_ref().map(persistence::record_value),
             );

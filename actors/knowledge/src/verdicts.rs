@@ -334,7 +334,7 @@ impl KnowledgeState {
         // Wait for the pending batch, because a newly adopted receipt is not in the store yet.
         let (flushed, flushing) = tokio::sync::oneshot::channel();
         self.batch
-            .add_waiter(Box::new(|outcome| drop(flushed.send(outcome))));
+            .add_waiter(Box::new(|outcome| drop(flushed.send(outcome))), true);
         self.tasks.spawn(async move {
             let _ = flushing.await;
             let mut runs = Vec::new();

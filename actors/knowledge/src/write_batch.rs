@@ -2,6 +2,9 @@
 //!
 //! At most one batch is in flight, so batches become durable in order with any store, and everything queued meanwhile
 //! shares the next sync. Each waiter is called when its batch is durable.
+//!
+//! A batch that holds only the snapshots and receipts of jobs is written without a sync. A job's journal has its receipts too, and a
+//! job that loses its snapshot in a power failure continues with current knowledge.
 
 use std::collections::BTreeMap;
 
@@ -20,12 +23,19 @@ pub(super) struct WriteBatch {
     revised: Vec<(ReceiptId, Vec<u8>)>,
     forgotten: Vec<ReceiptId>,
     waiters: Vec<Waiter>,
+    needs_sync: bool,
     in_flight: bool,
 }
 
 impl WriteBatch {
     /// Queues a row, or its deletion if `value` is `None`. The last value for a key wins.
     pub(super) fn put(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) {
+        self.needs_sync = true;
+        self.put_unsynced(key, value);
+    }
+
+    /// Like [`Self::put`], but the row alone causes no sync.
+    pub(super) fn put_unsynced(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) {
         self.facts.insert(key, value);
     }
 
@@ -49,13 +59,15 @@ impl WriteBatch {
         self.forgotten.extend(receipts);
     }
 
-    /// Registers a callback for when everything queued so far has been written.
-    pub(super) fn add_waiter(&mut self, waiter: Waiter) {
+    /// Registers a callback for when everything queued so far has been written, and synced if `needs_sync` is set.
+    pub(super) fn add_waiter(&mut self, waiter: Waiter, needs_sync: bool) {
+        self.needs_sync |= needs_sync;
         self.waiters.push(waiter);
     }
 
-    /// Takes the pending batch and marks it as in flight. Returns `None` if it is empty or another is in flight.
-    pub(super) fn start_write(&mut self) -> Option<(KnowledgeBatch, Vec<Waiter>)> {
+    /// Takes the pending batch and marks it as in flight. Returns it with its waiters and whether it needs a sync,
+    /// or `None` if it is empty or another is in flight.
+    pub(super) fn start_write(&mut self) -> Option<(KnowledgeBatch, Vec<Waiter>, bool)> {
         let is_empty = self.facts.is_empty()
             && self.issued.is_empty()
             && self.concluded.is_empty()
@@ -78,7 +90,10 @@ impl WriteBatch {
             forgotten: std::mem::take(&mut self.forgotten),
             ..KnowledgeBatch::default()
         };
-        Some((batch, std::mem::take(&mut self.waiters)))
+        let changes_receipts =
+            !(batch.concluded.is_empty() && batch.revised.is_empty() && batch.forgotten.is_empty());
+        let needs_sync = std::mem::take(&mut self.needs_sync) || changes_receipts;
+        Some((batch, std::mem::take(&mut self.waiters), needs_sync))
     }
 
     /// Marks the in-flight batch as finished, whether or not it succeeded.

@@ -2,6 +2,8 @@
 //!
 //! An entry points to the step that recorded the answer, so it needs no extra storage and is removed with that job.
 
+use std::sync::Arc;
+
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::job::budget::{Amount, Millis};
@@ -14,7 +16,7 @@ use super::{AgentArguments, AgentPorts};
 
 /// One request's entry in the answer cache.
 pub(super) struct CacheSlot {
-    ports: AgentPorts,
+    ports: Arc<AgentPorts>,
     job_id: JobId,
     tenant: TenantId,
     key: Digest,
@@ -35,7 +37,7 @@ impl CacheSlot {
         let sample = arguments.sample.to_le_bytes();
         let data = request.data.to_string();
         Some(Self {
-            ports: ports.clone(),
+            ports: Arc::clone(ports),
             job_id: arguments.job_id,
             tenant: tenant.clone(),
             key: Digest::of_parts([b"answer".as_slice(), &sample, &asked, data.as_bytes()]),

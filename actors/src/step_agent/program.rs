@@ -610,7 +610,7 @@ impl AgentState {
         let lessons = running.proposed_lessons.clone();
         let process = running.process.take();
         let behavior = Arc::clone(&self.arguments.behavior);
-        let ports = self.arguments.ports.clone();
+        let ports = Arc::clone(&self.arguments.ports);
         let span = self.arguments.span.clone();
         self.spawn(span, async move {
             let work = Digest::of(value.to_string().as_bytes());

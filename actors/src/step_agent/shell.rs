@@ -75,7 +75,7 @@ impl Actor for StepAgent {
             stop_waiting: Some(stop_waiting),
         };
         let behavior = Arc::clone(&state.arguments.behavior);
-        let ports = state.arguments.ports.clone();
+        let ports = Arc::clone(&state.arguments.ports);
         let span = state.arguments.span.clone();
         let origin = Arc::clone(&state.arguments.origin);
         state.spawn(span, async move {
@@ -360,6 +360,9 @@ impl AgentState {
     fn perform(&mut self, step: LoopAction) -> Result<(), ActorProcessingErr> {
         match step {
             LoopAction::Reserve(step_id, action) => match self.reservation_for(step_id, &action) {
+                Ok(wanted) if matches!(action, StepAction::CallModel(_)) => {
+                    self.report(AgentEvent::ReserveRead(wanted))
+                }
                 Ok(wanted) => self.report(AgentEvent::Reserve(wanted)),
                 Err(failure) => self.report_final(AgentEvent::Failed { failure }),
             },
@@ -452,7 +455,7 @@ impl AgentState {
 
     fn conclude(&mut self, answer: AgentAnswer) {
         let behavior = Arc::clone(&self.arguments.behavior);
-        let ports = self.arguments.ports.clone();
+        let ports = Arc::clone(&self.arguments.ports);
         let span = self.arguments.span.clone();
         self.spawn(span, async move {
             let composed = match behavior.compose(&ports, &answer).await {

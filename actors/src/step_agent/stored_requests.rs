@@ -3,6 +3,8 @@
 //! A plain endpoint call has no earlier request, so it is stored as linked chains of blobs that it shares
 //! with the tenant's other calls. So is a call that references earlier responses. Their turns are stored with
 //! it, because their jobs may be garbage-collected first.
+//!
+//! The first request for a table's row is a delta on a request without messages, which all rows share.
 
 use std::sync::Arc;
 
@@ -15,6 +17,7 @@ use anthill_endpoint::references::with_references_inlined;
 use ractor::ActorProcessingErr;
 
 use super::state::{AgentStage, AgentState, json_blob};
+use crate::agent::AgentKind;
 
 /// Maximum number of a program's conversations that are tracked as bases for deltas.
 const CONVERSATIONS_MAX: usize = 64;
@@ -75,8 +78,34 @@ impl AgentState {
     ) -> Result<StoredRequest, ActorProcessingErr> {
         match encode_chained(request, &self.arguments.spec.tenant)? {
             Some(stored) => Ok(stored),
+            None if self.is_first_of_row() => self.store_on_template(request),
             None => Ok(self.request_body(request)?.into()),
         }
+    }
+
+    fn is_first_of_row(&self) -> bool {
+        self.arguments.spec.rows.is_some()
+            && self.arguments.key.kind == AgentKind::Worker
+            && matches!(self.stage, AgentStage::Model(_))
+            && self.recorded.is_empty()
+    }
+
+    /// Stores a request as a delta on its system prompt, tools and schema. The step lists their blob as a chain of one link.
+    fn store_on_template(
+        &mut self,
+        request: &Arc<ModelRequest>,
+    ) -> Result<StoredRequest, ActorProcessingErr> {
+        let template = ModelRequest {
+            messages: Vec::new(),
+            ..ModelRequest::clone(request)
+        };
+        let shared = Blob::new(JournaledRequest::encode(&template, None)?);
+        self.recorded = vec![(shared.digest(), Arc::new(template))];
+        Ok(StoredRequest {
+            body: self.request_body(request)?,
+            chains: vec![shared.digest()],
+            links: vec![shared],
+        })
     }
 
     fn request_body(&mut self, request: &Arc<ModelRequest>) -> Result<Blob, ActorProcessingErr> {

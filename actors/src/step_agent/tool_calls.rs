@@ -50,7 +50,7 @@ impl AgentState {
         call: Arc<ToolCall>,
         call_id: ToolCallId,
     ) -> Result<(), ActorProcessingErr> {
-        let ports = self.arguments.ports.clone();
+        let ports = Arc::clone(&self.arguments.ports);
         // A bundle tool takes precedence over a runtime tool of the same name, so a job that started with it
         // continues to use it.
         let own = ports.roles.own_tools().tools.get(&call.tool);
@@ -184,6 +184,15 @@ impl AgentState {
                 .state
                 .insert(IMAGES_LABEL.to_owned(), "true".to_owned());
         }
+        if let Some(role) = &arguments.origin.role
+            && !arguments.ports.roles.own_tools().tools.is_empty()
+        {
+            let state = &mut Arc::make_mut(&mut setting).state;
+            state.insert(
+                anthill_contracts::ports::tool::CALLING_ROLE.to_owned(),
+                role.clone(),
+            );
+        }
         ToolContext {
             job_id: arguments.job_id,
             task_id: arguments.key.task_id,
@@ -256,7 +265,7 @@ struct ToolCallRunner {
     step_id: StepId,
     context: ToolContext,
     origin: Arc<CallOrigin>,
-    ports: AgentPorts,
+    ports: Arc<AgentPorts>,
     /// Whether the call may send a write.
     may_write: bool,
     /// The agent, if its program runs the call itself.
@@ -268,7 +277,7 @@ impl ToolCallRunner {
     async fn find_routes(&self, spec: &JobSpec, intent: &mut Arc<CallIntent>) {
         let AgentPorts {
             router, roles, rules, ..
-        } = &self.ports;
+        } = &*self.ports;
         if intent.refusal.is_some()
             || intent.declared_step.is_some()
             || roles.own_tools().tools.contains_key(DELEGATE)

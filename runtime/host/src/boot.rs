@@ -17,7 +17,7 @@ use anthill_contracts::ports::extractor::Extractor;
 use anthill_contracts::ports::knowledge::{Embedder, KnowledgeStore};
 use anthill_contracts::ports::policy::Policy;
 use anthill_contracts::ports::program::Programs;
-use anthill_contracts::ports::sources::{InputSources as _, SourceError, SourcesRef};
+use anthill_contracts::ports::sources::{InputSources, SourceError, SourcesRef};
 use anthill_contracts::ports::store::{AuditLogReport, Store, StoreError};
 use anthill_contracts::ports::tool::ToolFunctions;
 use anthill_documents::{FolderSources, SourceLimits};
@@ -33,7 +33,7 @@ use anthill_tools::toolbox::{BundleToolPorts, StandardToolbox, http_client, post
 use crate::config::{self, Config};
 use crate::database::{self, Database, DatabaseUrl, ServerState};
 pub use crate::entropy::random;
-use crate::{features, generated_files, learning, notices, policy, prices, static_model};
+use crate::{generated_files, learning, notices, policy, prices, static_model};
 
 pub use anthill_formats::extract_if_requested;
 #[cfg(feature = "mcp")]
@@ -375,9 +375,7 @@ pub fn open_sources(spec: &JobSpec, data_dir: &Path) -> Result<SourcesRef, Sourc
     let sources = open_inputs(&inputs, SourceLimits::from_spec(&spec.work), data_dir)?
         .with_images(spec.uses_images())
         .with_chat_paths(spec);
-    if cfg!(not(feature = "documents")) && spec.workspace.is_none() {
-        reject_unread_documents(&sources)?;
-    }
+    reject_unread_documents(spec, &sources)?;
     Ok(Arc::new(match spec.workspace {
         Some(_) => sources.without_generated(own).with_ignore_files(),
         None => sources.without_generated(own),
@@ -406,16 +404,18 @@ pub fn new_node_id(clock: &dyn Clock) -> NodeId {
 }
 
 /// Fails if the inputs have a file that only the feature `documents` can read. A job would otherwise succeed without it.
-fn reject_unread_documents(sources: &FolderSources) -> Result<(), SourceError> {
+pub(crate) fn reject_unread_documents(spec: &JobSpec, sources: &dyn InputSources) -> Result<(), SourceError> {
+    if cfg!(feature = "documents") || spec.workspace.is_some() {
+        return Ok(());
+    }
     let mut skipped = sources.list()?.skipped.into_iter();
-    skipped
-        .find(|file| file.reason == SkipReason::ReaderFailed)
-        .map_or(Ok(()), |file| {
-            Err(SourceError::Unreadable {
-                path: file.path,
-                detail: features::missing("this format", "documents").message,
-            })
+    let unread = skipped.find(|file| file.reason == SkipReason::OldFormat);
+    unread.map_or(Ok(()), |file| {
+        Err(SourceError::Unreadable {
+            path: file.path,
+            detail: file.reason.description().to_owned(),
         })
+    })
 }
 
 // Former names, for backward compatibility.

@@ -139,6 +139,11 @@ impl JobFold {
         self.head
     }
 
+    /// Whether the job runs the rows of a table.
+    pub fn is_table(&self) -> bool {
+        self.state.table().is_some()
+    }
+
     pub const fn status(&self) -> JobStatus {
         self.state.status
     }

@@ -58,6 +58,7 @@ mod integrity;
 mod knowledge;
 mod leases;
 mod options;
+mod packing;
 mod projector;
 mod readers;
 mod removed_costs;
@@ -747,6 +748,7 @@ fn prepare(folder: &BlobFolder, append: &Append) -> Result<PreparedAppend, Store
         .collect::<Result<_, _>>()?;
     Ok(PreparedAppend {
         header,
+        packed: packing::pack_frame(&body),
         body,
         events: Arc::clone(&append.events),
         blobs,

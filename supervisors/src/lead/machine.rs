@@ -383,7 +383,10 @@ impl<B: MutantConfig> Lead<B> {
             LeadInput::BackoffOver { task_id } => self.crash_handler().end_backoff(task_id),
             LeadInput::ExpiryDue => self.expiry_timer = None,
             LeadInput::WallTimeExhausted => self.on_wall_time_exhausted(),
-            LeadInput::Flush => self.journal.outbox.buffered = 0,
+            LeadInput::Flush => {
+                self.journal.outbox.is_opening = false;
+                self.journal.outbox.expedite();
+            }
             // A lead that is about to end ignores requests, because the job would not act on them.
             LeadInput::Request(_) if self.state != LeadState::Working => {}
             LeadInput::Request(request) => self.on_request(cx, request),
@@ -421,6 +424,7 @@ impl<B: MutantConfig> Lead<B> {
             for event in std::mem::take(&mut self.initial_events) {
                 self.journal.emit(event);
             }
+            self.begin_opening();
         }
         let job = &self.journal.job;
         let ended = job.status.is_terminal().then(|| DeferredEnd {

@@ -211,7 +211,7 @@ pub(crate) struct LeadShell {
     myself: ActorRef<Envelope<LeadMessage>>,
     reports: Mailbox<LeadMessage>,
     machine: Lead,
-    ports: AgentPorts,
+    ports: Arc<AgentPorts>,
     /// The running blackboard, or the one that has just ended.
     blackboard: Option<ActorCell>,
     registry: AgentRegistry<AgentHandle>,
@@ -391,7 +391,7 @@ impl LeadShell {
                 .with_rules(policy)
                 .with_initial_events(arguments.initial_events.clone())
                 .with_inheritance(Arc::new(inheritance)),
-            ports,
+            ports: Arc::new(ports),
             blackboard: None,
             registry: AgentRegistry::default(),
             corrections: corrections::Corrections::default(),
@@ -464,9 +464,14 @@ impl LeadShell {
         let waits = self.machine.waits_for_budget();
         self.budget_waits
             .send_if_modified(|waited| std::mem::replace(waited, waits) != waits);
+        let mut reports = Vec::new();
         for step in steps {
-            self.perform(step).await?;
+            match step {
+                LeadAction::ReportRun(report) => reports.push(*report),
+                step => self.perform(step).await?,
+            }
         }
+        self.report_runs(reports);
         Ok(())
     }
 
@@ -500,7 +505,7 @@ impl LeadShell {
                 request,
                 document,
             } => self.recall(key, *request, document),
-            LeadAction::ReportRun(report) => self.report_run(*report),
+            LeadAction::ReportRun(report) => self.report_runs(vec![*report]),
             LeadAction::OpenBlackboard { versions } => {
                 let opened = self.ports.blackboard.open(versions, self.myself.get_cell());
                 let cell = opened.await?;
@@ -594,7 +599,7 @@ impl LeadShell {
                 .cloned(),
             setting: plan.setting,
             origin,
-            ports: self.ports.clone(),
+            ports: Arc::clone(&self.ports),
             report: self.report_sink(),
             span: info_span!(
                 parent: &self.span,
@@ -791,7 +796,9 @@ async fn load_roles(
 ) -> Result<Arc<Roles>, UserError> {
     let services = &arguments.services;
     let bundles = &services.ports.bundles;
-    let roles = bundles.load_roles_with(spec, &arguments.bundle, &*services.store).await?;
+    let roles = bundles
+        .load_roles_with(spec, &arguments.bundle, &*services.store)
+        .await?;
     Ok(roles.as_of(PromptVersion::from_events(&arguments.initial_events).max(journaled)))
 }
 

@@ -14,7 +14,7 @@ use serde_json::Value;
 pub(super) const RELEASES: [&str; 4] = ["393d53f", "a1f324c", "643af24e", "7d53fa65"];
 
 /// The data directories in `tests/compat/`: one for each release, and one for each later format.
-pub(crate) const FIXTURES: [&str; 23] = [
+pub(crate) const FIXTURES: [&str; 24] = [
     "393d53f",
     "a1f324c",
     "journal-5",
@@ -38,6 +38,7 @@ pub(crate) const FIXTURES: [&str; 23] = [
     "journal-20",
     "7d53fa65",
     "journal-21",
+    "journal-22",
 ];
 
 /// Configuration under which a daemon removes nothing of a fixture, however old that is.

@@ -15,7 +15,7 @@ use super::data::assert_includes;
 use super::fixture::{job_id, listed, unpack};
 
 /// The fixtures for which `make.sh` ran `open_work`.
-const WITH_OPEN_WORK: [&str; 12] = [
+const WITH_OPEN_WORK: [&str; 13] = [
     "643af24e",
     "journal-12",
     "journal-13",
@@ -28,6 +28,7 @@ const WITH_OPEN_WORK: [&str; 12] = [
     "journal-20",
     "7d53fa65",
     "journal-21",
+    "journal-22",
 ];
 
 /// No lesson is withheld at random.

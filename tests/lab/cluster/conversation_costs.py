@@ -1,6 +1,6 @@
 """Measures what conversations cost a daemon, idle and per turn, beside LangGraph.
 
-Needs langgraph, langgraph-checkpoint-sqlite and langchain-openai.
+Needs langgraph, langgraph-checkpoint-sqlite, langchain-openai and the Python SDK.
 docs/benchmarks.md describes the method.
 """
 
@@ -20,43 +20,13 @@ from langchain_openai import ChatOpenAI
 from langgraph.checkpoint.sqlite import SqliteSaver
 from langgraph.graph import START, MessagesState, StateGraph
 from measure import FILES, ROOT, Daemon, at_once, daemons
-from teams import Handler, World
-
-JOB = {"name": "chat", "bundle": "chat", "model": "mock/m"}
-MESSAGE = "Where is my order? It should have come last week, and I need it soon."
-REPLY = "It has left our warehouse, and should reach you within two days. " * 4
-
-
-class Answering(World):
-    def reply(self, request: str) -> dict[str, Any]:
-        return {"content": f"{REPLY}{time.time_ns()}"}
+from syncs import CHAT, JOB, MESSAGE, REPLY, Answering, talk
+from teams import Handler
 
 
 def cpu(node: Daemon) -> float:
     """Reads the CPU clock of a process, whose ID Linux derives like this."""
     return time.clock_gettime(~node.process.pid << 3 | 2)
-
-
-def talk(node: Daemon, key: object, turns: int, lessons: bool = True) -> None:
-    settings = {"job": {**JOB, "knowledge": {"use": lessons}}}
-    client = http.client.HTTPConnection("127.0.0.1", node.port)
-    headers = {"authorization": f"Bearer {node.key}"}
-    for _ in range(turns):
-        number = str(time.time_ns())
-        body = {"text": MESSAGE + number, "id": number, "settings": settings}
-        client.request(
-            "POST", f"/v1/conversations/{key}/messages", json.dumps(body), headers
-        )
-        last = json.load(client.getresponse())
-        while last["kind"] != "reply":
-            client.request(
-                "GET",
-                f"/v1/conversations/{key}/entries?after={last['seq']}&wait_ms=30000",
-                None,
-                headers,
-            )
-            last = json.load(client.getresponse())["rows"][-1]
-        assert last["text"].startswith(REPLY), last
 
 
 def open_chats(node: Daemon, keys: range) -> None:
@@ -189,9 +159,7 @@ def main() -> None:
     url = f"http://127.0.0.1:{world.server_port}/v1"
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
-        for path, text in (
-            FILES | {"chat.md": "---\ndescription: Chats.\ntools: []\n---\nChat."}
-        ).items():
+        for path, text in (FILES | {"chat.md": CHAT}).items():
             (folder / path).parent.mkdir(parents=True, exist_ok=True)
             (folder / path).write_text(text)
         config = f'bundles.chat = "{folder}/chat.md"\n[models.providers.mock]\n'

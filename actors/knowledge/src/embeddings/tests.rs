@@ -246,7 +246,7 @@ fn stored_embeddings_are_limited() {
         embedder: &embedder,
     };
     embedding.on_response(&mut place, &wanted, Ok(vec![vec![1], vec![0]]));
-    let (batch, _) = ledger.start_write().expect("there is room for one");
+    let (batch, ..) = ledger.start_write().expect("there is room for one");
     assert_eq!((wanted.len(), batch.facts.len()), (2, 1));
     assert_eq!(
         base.unembedded_documents(usize::MAX, None),

@@ -321,6 +321,9 @@ impl SkipReason {
             Self::Damaged => "damaged or unsupported; export it again",
             Self::UnpacksTooLarge => "too large when unpacked; split it",
             Self::ExtractionTimedOut => "text extraction timed out; split it or export it again",
+            Self::OldFormat if cfg!(not(feature = "documents")) => {
+                "this format needs the Cargo feature `documents`, and anthill was built without it"
+            }
             Self::OldFormat => "a format that is not read; save it as PDF, DOCX, PPTX, XLSX or EML",
         }
     }

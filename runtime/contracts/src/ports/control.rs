@@ -206,6 +206,22 @@ pub trait ControlStore: Send + Sync {
         version: u64,
     ) -> BoxFuture<'_, Result<bool, StoreError>>;
 
+    /// Like [`Self::swap`], but may return before the write is durable. The write must survive a crash of the process, and become
+    /// durable no later than the next durable write.
+    fn swap_unsynced(&self, space: ControlSpace, row: ControlRow) -> BoxFuture<'_, Result<bool, StoreError>> {
+        self.swap(space, row)
+    }
+
+    /// Like [`Self::remove`], with the durability of [`Self::swap_unsynced`].
+    fn remove_unsynced(
+        &self,
+        space: ControlSpace,
+        name: String,
+        version: u64,
+    ) -> BoxFuture<'_, Result<bool, StoreError>> {
+        self.remove(space, name, version)
+    }
+
     /// Appends `entry` to the audit log and applies `change` atomically: either both are durable or neither is. Returns
     /// `false`, and writes nothing, if the row's version has changed since the writer read it.
     fn record(

@@ -150,6 +150,11 @@ pub trait KnowledgeStore: Send + Sync {
     /// Commits a batch atomically and durably. Batches must become durable in the order in which they are submitted.
     fn commit(&self, batch: KnowledgeBatch) -> BoxFuture<'_, Result<(), KnowledgeError>>;
 
+    /// Like [`Self::commit`], but a power failure may lose the batch until a later one is durable.
+    fn commit_unsynced(&self, batch: KnowledgeBatch) -> BoxFuture<'_, Result<(), KnowledgeError>> {
+        self.commit(batch)
+    }
+
     /// Flushes queued writes and releases all resources. Further calls have no effect. Returns the error that stopped
     /// the store, if any.
     ///

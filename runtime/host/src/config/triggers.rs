@@ -140,10 +140,7 @@ impl TriggerConfig {
 
     /// Expands the `conversation` template, looking up each JSON pointer with `value`. Returns `None` if the trigger
     /// has no conversation.
-    pub fn conversation_key(
-        &self,
-        value: impl Fn(&str) -> Option<String>,
-    ) -> Option<Result<String, String>> {
+    pub fn conversation_key(&self, value: impl Fn(&str) -> Option<String>) -> Option<Result<String, String>> {
         let mut parts = self.conversation.as_ref()?.split('{');
         let start = parts.next()?.to_owned();
         let key = parts.try_fold(start, |key, part| {

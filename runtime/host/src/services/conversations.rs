@@ -172,15 +172,13 @@ impl ConversationService {
         }
     }
 
-    /// Stores a `Wake` timer and returns its row name. The name includes `seq`, so that a driver task that has not yet seen
-    /// log entry `seq` cannot remove the timer.
+    /// Stores a `Wake` timer and returns its row name.
     async fn schedule_wake(
         &self,
         address: &ConversationAddress,
         due: Timestamp,
-        seq: u64,
     ) -> Result<String, StoreError> {
-        let name = format!("{:020}/{}/{seq}", due.0, address.id);
+        let name = wake_name(address, due, 0);
         rows::save(&*self.logs.control, WAKES, &name, 0, address).await?;
         Ok(name)
     }
@@ -189,17 +187,24 @@ impl ConversationService {
     /// timer.
     async fn schedule_fallback_wake(&self, address: &ConversationAddress) -> Result<(), StoreError> {
         let due = (self.logs.clock.now().0 + 30_000).next_multiple_of(30_000);
-        self.schedule_wake(address, Timestamp(due), 0).await.map(drop)
+        self.schedule_wake(address, Timestamp(due)).await.map(drop)
     }
 
     /// Ensures that the entries up to `seq` are processed.
     async fn wake(&self, address: &ConversationAddress, seq: u64) -> Result<(), StoreError> {
         let grace = if self.cluster.is_shared() { GRACE_MS } else { 0 };
-        let name = self
-            .schedule_wake(address, Timestamp(self.logs.clock.now().0 + grace), seq)
-            .await?;
+        let name = wake_name(address, Timestamp(self.logs.clock.now().0 + grace), seq);
+        // If a power failure loses this timer, the fallback timer remains.
+        let row = rows::json_row(&name, 0, address)?;
+        self.logs.control.swap_unsynced(WAKES, row).await?;
         // If the queue is full, the leader's sweep finds the row.
         let _ = self.wake_sender.try_send((address.clone(), name));
         Ok(())
     }
+}
+
+/// Returns the row name of a timer. It includes `seq`, so that a driver task that has not yet seen log entry `seq` cannot remove the
+/// timer.
+fn wake_name(address: &ConversationAddress, due: Timestamp, seq: u64) -> String {
+    format!("{:020}/{}/{seq}", due.0, address.id)
 }

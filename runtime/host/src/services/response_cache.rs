@@ -65,11 +65,7 @@ pub struct IdempotentResponses {
 }
 
 impl IdempotentResponses {
-    pub fn new(
-        control: Arc<dyn ControlStore>,
-        peers: CurrentMembership,
-        clock: Arc<dyn Clock>,
-    ) -> Self {
+    pub fn new(control: Arc<dyn ControlStore>, peers: CurrentMembership, clock: Arc<dyn Clock>) -> Self {
         Self {
             control,
             peers,

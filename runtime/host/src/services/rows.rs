@@ -10,10 +10,7 @@ use serde::de::DeserializeOwned;
 const PAGE_ROWS: usize = 1000;
 
 /// Returns all rows of a space, sorted by name.
-pub async fn all(
-    control: &dyn ControlStore,
-    space: ControlSpace,
-) -> Result<Vec<ControlRow>, StoreError> {
+pub async fn all(control: &dyn ControlStore, space: ControlSpace) -> Result<Vec<ControlRow>, StoreError> {
     with_prefix(control, space, "").await
 }
 
@@ -71,17 +68,17 @@ pub async fn save(
     version: u64,
     value: &(impl Serialize + Sync),
 ) -> Result<bool, StoreError> {
+    control.swap(space, json_row(name, version, value)?).await
+}
+
+/// Returns a row that holds a value as JSON.
+pub(crate) fn json_row(name: &str, version: u64, value: &impl Serialize) -> Result<ControlRow, StoreError> {
     let value = serde_json::to_vec(value).map_err(|error| StoreError::Invalid {
         detail: error.to_string(),
     })?;
-    control
-        .swap(
-            space,
-            ControlRow {
-                name: name.to_owned(),
-                version,
-                value,
-            },
-        )
-        .await
+    Ok(ControlRow {
+        name: name.to_owned(),
+        version,
+        value,
+    })
 }

@@ -254,6 +254,19 @@ impl ControlStore for ControlDb {
         Box::pin(self.run(move |open| open.remove(space, &name, version, None)))
     }
 
+    fn swap_unsynced(&self, space: ControlSpace, row: ControlRow) -> BoxFuture<'_, Result<bool, StoreError>> {
+        Box::pin(self.run(move |open| open.unsynced(|open| open.swap(space, row, None))))
+    }
+
+    fn remove_unsynced(
+        &self,
+        space: ControlSpace,
+        name: String,
+        version: u64,
+    ) -> BoxFuture<'_, Result<bool, StoreError>> {
+        Box::pin(self.run(move |open| open.unsynced(|open| open.remove(space, &name, version, None))))
+    }
+
     fn record(
         &self,
         entry: AuditEntry,
@@ -384,6 +397,17 @@ impl ControlConnection {
             conn.prepare_cached(sql)?
                 .execute(params![space.as_str(), name, version])
         })
+    }
+
+    /// Runs a write without syncing it.
+    fn unsynced(
+        &mut self,
+        write: impl FnOnce(&mut Self) -> Result<bool, StoreError>,
+    ) -> Result<bool, StoreError> {
+        schema::set_synced(&self.conn, false).map_err(|error| self.handle_write_error(&error))?;
+        let written = write(self);
+        schema::set_synced(&self.conn, true).map_err(|error| self.handle_write_error(&error))?;
+        written
     }
 
     /// Durably executes one statement together with its audit entry, and returns whether it changed a row.

@@ -11,8 +11,8 @@ pub(crate) struct DatabaseFormat {
     pub(crate) supported: u32,
 }
 
-pub(crate) const JOURNAL: DatabaseFormat = DatabaseFormat::new(JOURNAL_FILE, 21);
-pub(crate) const VIEWS: DatabaseFormat = DatabaseFormat::new(VIEWS_FILE, 17);
+pub(crate) const JOURNAL: DatabaseFormat = DatabaseFormat::new(JOURNAL_FILE, 22);
+pub(crate) const VIEWS: DatabaseFormat = DatabaseFormat::new(VIEWS_FILE, 18);
 pub(crate) const CONTROL: DatabaseFormat = DatabaseFormat::new(CONTROL_FILE, 3);
 pub(crate) const KNOWLEDGE: DatabaseFormat = DatabaseFormat::new(KNOWLEDGE_FILE, 4);
 

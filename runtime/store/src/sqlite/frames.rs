@@ -11,6 +11,7 @@ use rusqlite::{Connection, OptionalExtension, Row};
 use crate::journal::{ChainCorruption, ChainCursor, FrameHeader, GENESIS, RawFrame, WalkError};
 use crate::sqlite::failure::read_failure;
 use crate::sqlite::leases::LeaseRow;
+use crate::sqlite::packing::unpack_frame;
 
 /// Visits a job's frames from sequence number `from` up to the head in its lease row. Stops early if `visit` breaks.
 ///
@@ -103,7 +104,7 @@ fn decode(lease: &LeaseRow, row: &Row<'_>) -> rusqlite::Result<RawFrame> {
             epoch: row.get(1)?,
             at: Timestamp(row.get(2)?),
         },
-        body: row.get(3)?,
+        body: unpack_frame(row.get(3)?),
         hash: Digest::from_bytes(row.get(4)?),
     })
 }

@@ -105,6 +105,21 @@ impl KnowledgeDb {
         counting.await
     }
 
+    fn write(&self, batch: KnowledgeBatch, needs_sync: bool) -> BoxFuture<'_, Result<(), KnowledgeError>> {
+        let Some(owner) = &self.writable else {
+            let detail = "it was opened read-only".to_owned();
+            return Box::pin(async { Err(KnowledgeError::NotKept { detail }) });
+        };
+        let queued = owner.writer.enqueue_batch(batch, needs_sync);
+        Box::pin(async move {
+            let answer = queued?;
+            match answer.await {
+                Ok(outcome) => outcome,
+                Err(_) => Err(knowledge_error(owner.health.closed_error())),
+            }
+        })
+    }
+
     /// Runs a read on the blocking pool, first reopening the connection if the file was replaced.
     async fn read<T: Send + 'static>(
         &self,
@@ -162,18 +177,11 @@ impl KnowledgeStore for KnowledgeDb {
     }
 
     fn commit(&self, batch: KnowledgeBatch) -> BoxFuture<'_, Result<(), KnowledgeError>> {
-        let Some(owner) = &self.writable else {
-            let detail = "it was opened read-only".to_owned();
-            return Box::pin(async { Err(KnowledgeError::NotKept { detail }) });
-        };
-        let queued = owner.writer.enqueue_batch(batch);
-        Box::pin(async move {
-            let answer = queued?;
-            match answer.await {
-                Ok(outcome) => outcome,
-                Err(_) => Err(knowledge_error(owner.health.closed_error())),
-            }
-        })
+        self.write(batch, true)
+    }
+
+    fn commit_unsynced(&self, batch: KnowledgeBatch) -> BoxFuture<'_, Result<(), KnowledgeError>> {
+        self.write(batch, false)
     }
 
     fn close(&self) -> Result<(), KnowledgeError> {

@@ -144,6 +144,9 @@ const JOURNAL_MIGRATIONS: [&str; JOURNAL_FORMAT as usize] = [
     "
     -- Event format 18: the version of a job's prompts, and the warnings of its tasks.
 ",
+    "
+    -- A frame whose body starts with the byte 0 is compressed with zstd.
+",
 ];
 
 /// Opens the journal for its single writer and migrates its tables.
@@ -278,6 +281,12 @@ pub(crate) fn set_up_durable(conn: &Connection) -> rusqlite::Result<()> {
     conn.pragma_update(None, "fullfsync", "ON")?;
     conn.pragma_update(None, "checkpoint_fullfsync", "ON")?;
     conn.pragma_update_and_check(None, "wal_autocheckpoint", 0, |_| Ok(()))
+}
+
+/// Sets whether commits are synced. An unsynced commit is in the write-ahead log, so it survives a crash of the process, and the
+/// next synced commit makes it durable.
+pub(crate) fn set_synced(conn: &Connection, is_synced: bool) -> rusqlite::Result<()> {
+    conn.pragma_update(None, "synchronous", if is_synced { "FULL" } else { "NORMAL" })
 }
 
 /// Applies the size limit from `options`. A file that is already larger keeps its size.

@@ -25,6 +25,7 @@ use rusqlite::{Connection, ErrorCode};
 use crate::encoding::decode_events;
 use crate::sqlite::blobs::{self, BlobFolder};
 use crate::sqlite::failure::{read_failure, stopped_error, write_failure};
+use crate::sqlite::packing::unpack_frame;
 use crate::sqlite::schema::{self, SEQ_BITS};
 use crate::sqlite::{frames, leases};
 
@@ -303,8 +304,8 @@ impl Sweep {
             }
             let frame: Vec<u8> = row.get(1).map_err(read_failure)?;
             page.bytes += frame.len() as u64;
-            let events =
-                decode_events(&frame).map_err(|error| confirm_too_new(&self.conn, key >> SEQ_BITS, error));
+            let events = decode_events(&unpack_frame(frame))
+                .map_err(|error| confirm_too_new(&self.conn, key >> SEQ_BITS, error));
             match events.and_then(|events| self.scanner.referenced_blobs(&events, &self.conn)) {
                 Ok(named) => page.referenced.extend(named),
                 Err(error @ StoreError::Corrupt { .. }) => page.damage = Some(error),

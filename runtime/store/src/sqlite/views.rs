@@ -2,7 +2,8 @@
 //!
 //! Everything can be rebuilt from the journal, so there are no migrations: tables of an older version are dropped and
 //! refilled. Rows are JSON rather than one column per field, because people inspect them with `sqlite3`
-//! (`row ->> '$.status'`), and because a new field needs no schema change.
+//! (`row ->> '$.status'`), and because a new field needs no schema change. Only the tasks, steps and artifacts of a table's rows
+//! are [compressed](super::packing), because there may be millions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -15,13 +16,14 @@ use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::{
     ArtifactRow, JobFilter, JobRow, JobStatus, Memo, ModelCosts, OpenJobs, StepRow, TaskRow,
 };
-use rusqlite::types::{FromSqlError, Type};
+use rusqlite::types::{FromSqlError, Type, Value, ValueRef};
 use rusqlite::{Connection, OptionalExtension, params};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::fold::{JobFold, MemoEntry, ProjectionDelta, ReviewEntry, join_reviews};
 use crate::sqlite::formats;
+use crate::sqlite::packing::{pack_row, unpack_row};
 use crate::sqlite::schema::user_version;
 
 pub(crate) mod calls;
@@ -66,20 +68,20 @@ const SCHEMA: &str = "
     CREATE INDEX sizes ON jobs (tenant, job_id, bytes);
     CREATE TABLE plans (job_id BLOB PRIMARY KEY, row TEXT NOT NULL) STRICT, WITHOUT ROWID;
     CREATE TABLE tasks (
-        job_id BLOB, position INTEGER, row TEXT NOT NULL, PRIMARY KEY (job_id, position)
+        job_id BLOB, position INTEGER, row ANY NOT NULL, PRIMARY KEY (job_id, position)
     ) STRICT, WITHOUT ROWID;
     CREATE TABLE steps (
-        job_id BLOB, position INTEGER, row TEXT NOT NULL, PRIMARY KEY (job_id, position)
+        job_id BLOB, position INTEGER, row ANY NOT NULL, PRIMARY KEY (job_id, position)
     ) STRICT, WITHOUT ROWID;
     CREATE TABLE artifacts (
-        job_id BLOB, position INTEGER, row TEXT NOT NULL, PRIMARY KEY (job_id, position)
+        job_id BLOB, position INTEGER, row ANY NOT NULL, PRIMARY KEY (job_id, position)
     ) STRICT, WITHOUT ROWID;
     CREATE TABLE reviews (
         job_id BLOB, artifact INTEGER, number INTEGER, row TEXT NOT NULL, PRIMARY KEY (job_id, artifact, number)
     ) STRICT, WITHOUT ROWID;
     CREATE TABLE memos (
         job_id BLOB, task_id BLOB, tenant TEXT NOT NULL, key BLOB NOT NULL, at INTEGER NOT NULL,
-        output BLOB NOT NULL, cost TEXT NOT NULL, score TEXT NOT NULL,
+        output BLOB NOT NULL, cost ANY NOT NULL, score TEXT NOT NULL,
         PRIMARY KEY (job_id, task_id)
     ) STRICT, WITHOUT ROWID;
     CREATE INDEX memos_by_key ON memos (tenant, key, at, job_id);
@@ -180,7 +182,7 @@ pub(crate) fn write(
         statement.execute(params![job_id.as_bytes(), to_json(&fold.plan())?])?;
     }
     for position in &delta.tasks {
-        let row = to_json(&fold.task_row(*position))?;
+        let row = to_column(&fold.task_row(*position), fold)?;
         put_row(
             conn,
             "INSERT OR REPLACE INTO tasks VALUES (?1, ?2, ?3)",
@@ -195,7 +197,7 @@ pub(crate) fn write(
             "INSERT OR REPLACE INTO steps VALUES (?1, ?2, ?3)",
             job_id,
             *position,
-            &to_json(step)?,
+            &to_column(step, fold)?,
         )?;
     }
     for (position, artifact) in &delta.artifacts {
@@ -204,7 +206,7 @@ pub(crate) fn write(
             "INSERT OR REPLACE INTO artifacts VALUES (?1, ?2, ?3)",
             job_id,
             *position,
-            &to_json(artifact)?,
+            &to_column(artifact, fold)?,
         )?;
     }
     for entry in &delta.reviews {
@@ -220,7 +222,7 @@ pub(crate) fn write(
         calls::write(conn, &call)?;
     }
     for entry in &delta.memos {
-        write_memo(conn, entry)?;
+        write_memo(conn, entry, fold)?;
     }
     for hour in &delta.hours {
         write_spending(conn, job_id, *hour, fold)?;
@@ -244,7 +246,7 @@ fn write_job(conn: &Connection, job_id: JobId, bytes: u64, fold: &JobFold) -> ru
     Ok(())
 }
 
-fn write_memo(conn: &Connection, entry: &MemoEntry) -> rusqlite::Result<()> {
+fn write_memo(conn: &Connection, entry: &MemoEntry, fold: &JobFold) -> rusqlite::Result<()> {
     let sql = "INSERT OR REPLACE INTO memos (job_id, task_id, tenant, key, at, output, cost, score)
                VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8)";
     conn.prepare_cached(sql)?.execute(params![
@@ -254,7 +256,7 @@ fn write_memo(conn: &Connection, entry: &MemoEntry) -> rusqlite::Result<()> {
         entry.key.as_bytes(),
         entry.at.0,
         entry.memo.output.as_bytes(),
-        to_json(&entry.memo.cost)?,
+        to_column(&entry.memo.cost, fold)?,
         to_json(&entry.memo.score)?
     ])?;
     Ok(())
@@ -305,7 +307,7 @@ fn change_total(
     Ok(())
 }
 
-fn put_row(conn: &Connection, sql: &str, job_id: JobId, position: u64, row: &str) -> rusqlite::Result<()> {
+fn put_row(conn: &Connection, sql: &str, job_id: JobId, position: u64, row: &Value) -> rusqlite::Result<()> {
     conn.prepare_cached(sql)?
         .execute(params![job_id.as_bytes(), position, row])?;
     Ok(())
@@ -538,12 +540,20 @@ pub(crate) fn to_json<T: Serialize>(value: &T) -> rusqlite::Result<String> {
     serde_json::to_string(value).map_err(|error| rusqlite::Error::ToSqlConversionFailure(Box::new(error)))
 }
 
+/// Returns a value's JSON as text, or compressed if it belongs to a table.
+fn to_column<T: Serialize>(value: &T, fold: &JobFold) -> rusqlite::Result<Value> {
+    let json = to_json(value)?;
+    let packed = fold.is_table().then(|| pack_row(&json)).flatten();
+    Ok(packed.map_or(Value::Text(json), Value::Blob))
+}
+
 fn parse_json_column<T: DeserializeOwned>(row: &rusqlite::Row<'_>, column: usize) -> rusqlite::Result<T> {
-    let text = row
-        .get_ref(column)?
-        .as_str()
-        .map_err(|_| conversion_error(column, Box::new(FromSqlError::InvalidType)))?;
-    serde_json::from_str(text).map_err(|error| conversion_error(column, Box::new(error)))
+    let parsed = match row.get_ref(column)? {
+        ValueRef::Text(json) => serde_json::from_slice(json),
+        ValueRef::Blob(packed) if let Some(json) = unpack_row(packed) => serde_json::from_slice(&json),
+        _ => return Err(conversion_error(column, Box::new(FromSqlError::InvalidType))),
+    };
+    parsed.map_err(|error| conversion_error(column, Box::new(error)))
 }
 
 fn conversion_error(column: usize, error: Box<dyn std::error::Error + Send + Sync>) -> rusqlite::Error {

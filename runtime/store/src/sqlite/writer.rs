@@ -29,7 +29,7 @@ use crate::metrics;
 use crate::sqlite::blobs::{BlobFileGuard, PreparedBlob};
 use crate::sqlite::directory::{FileIdentity, JOURNAL_FILE};
 use crate::sqlite::failure::{StoreHealth, read_failure, write_failure};
-use crate::sqlite::leases::LeaseRow;
+use crate::sqlite::leases::{self, LeaseRow};
 use crate::sqlite::options::StoreOptions;
 use crate::sqlite::projector::ProjectorQueue;
 use crate::sqlite::schema;
@@ -61,6 +61,8 @@ pub(crate) struct PreparedAppend {
     pub(crate) header: FrameHeader,
     /// The encoded events.
     pub(crate) body: Vec<u8>,
+    /// The stored form of `body`, if it differs.
+    pub(crate) packed: Option<Vec<u8>>,
     /// The decoded events, for readers in this process.
     pub(crate) events: Arc<[JobEvent]>,
     /// Blobs that become durable with the frame.
@@ -234,6 +236,8 @@ pub(crate) struct JournalWriter {
     heads: HashMap<JobId, LeaseRow>,
     /// Whether blobs may be deleted, because this process has removed a job or an earlier removal is not fully swept.
     has_removed: bool,
+    /// Whether the connection currently syncs its commits.
+    is_synced: bool,
     /// A command that did not fit in the previous group.
     next: Option<WriteCommand>,
     last_group_size: usize,
@@ -284,6 +288,7 @@ impl JournalWriter {
             options,
             heads,
             has_removed,
+            is_synced: true,
             next: None,
             last_group_size: 0,
             log_bytes: 0,
@@ -446,6 +451,11 @@ impl JournalWriter {
         if self.heads.len() > CACHED_HEADS_MAX {
             self.heads.clear();
         }
+        let needs_sync = !works.iter().all(|work| self.is_first_lease(work));
+        if needs_sync != self.is_synced {
+            schema::set_synced(&self.conn, needs_sync).map_err(|error| write_failure(&error))?;
+            self.is_synced = needs_sync;
+        }
         let behavior = TransactionBehavior::Immediate;
         let tx = self
             .conn
@@ -464,6 +474,13 @@ impl JournalWriter {
         // Check before acknowledging anything, because the next process will read whichever file is at the path.
         self.journal.check()?;
         Ok((gate.release_synced(), report))
+    }
+
+    /// Whether this takes the lease of a job that has none. That needs no sync: it fences no earlier writer, and the job's first
+    /// frame makes it durable.
+    fn is_first_lease(&self, work: &WriteOp) -> bool {
+        matches!(work, WriteOp::TakeLease { job_id, .. }
+            if !self.heads.contains_key(job_id) && matches!(leases::load(&self.conn, *job_id), Ok(None)))
     }
 
     fn scrub(&self, depth: ScrubDepth) -> Result<Result<(), StoreError>, WriterStopped> {

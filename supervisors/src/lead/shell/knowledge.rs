@@ -7,10 +7,11 @@ use anthill_actors::agent::AgentKey;
 use anthill_contracts::job::document::DocumentSlice;
 use anthill_contracts::knowledge::recall::{RecallRequest, RunReport, SnapshotRef};
 use anthill_contracts::ports::knowledge::{Knowledge, KnowledgeError};
-use futures::future::BoxFuture;
-use tracing::{debug, warn};
+use anthill_otp::mailbox::Envelope;
+use futures::future::{BoxFuture, join_all};
+use tracing::{Instrument as _, debug, warn};
 
-use super::{LeadShell, input_message, inputs};
+use super::{LeadShell, input_message, inputs, kill_on_panic};
 use crate::lead::machine::LeadInput;
 use crate::metrics;
 use crate::outages::Outages;
@@ -137,23 +138,34 @@ impl LeadShell {
         });
     }
 
-    /// Reports a run's outcome to the knowledge actor.
-    pub(super) fn report_run(&mut self, report: RunReport) {
-        let receipt_id = report.receipt.receipt_id;
-        let knowledge = Arc::clone(&self.arguments.services.ports.knowledge);
-        let cost = crate::lead::machine::work_cost(self.machine.job(), &report);
-        self.spawn(async move {
-            if let Some(cost) = cost {
-                knowledge.count_cost(&report.receipt, cost);
+    /// Reports the outcomes of runs to the knowledge actor. One task sends them all, so that they can share a sync.
+    pub(super) fn report_runs(&mut self, reports: Vec<RunReport>) {
+        if reports.is_empty() {
+            return;
+        }
+        let reporting = reports.into_iter().map(|report| {
+            let receipt_id = report.receipt.receipt_id;
+            let knowledge = Arc::clone(&self.arguments.services.ports.knowledge);
+            let cost = crate::lead::machine::work_cost(self.machine.job(), &report);
+            let myself = self.myself.clone();
+            async move {
+                if let Some(cost) = cost {
+                    knowledge.count_cost(&report.receipt, cost);
+                }
+                let is_acknowledged = report_outcome(&*knowledge, report).await;
+                if !is_acknowledged {
+                    metrics::report_dropped("run");
+                }
+                let input = LeadInput::RunReported {
+                    receipt_id,
+                    is_acknowledged,
+                };
+                drop(myself.send_message(Envelope::internal(input_message(input))));
             }
-            let is_acknowledged = report_outcome(&*knowledge, report).await;
-            if !is_acknowledged {
-                metrics::report_dropped("run");
-            }
-            input_message(LeadInput::RunReported {
-                receipt_id,
-                is_acknowledged,
-            })
         });
+        let reporting = join_all(reporting);
+        while self.tasks.try_join_next().is_some() {}
+        let running = kill_on_panic(self.myself.clone(), async { drop(reporting.await) });
+        self.tasks.spawn(running.instrument(self.span.clone()));
     }
 }

@@ -43,7 +43,7 @@ impl LeadShell {
     }
 
     pub(super) fn look_up_memo(&mut self, lookup: MemoLookup) {
-        let ports = self.ports.clone();
+        let ports = Arc::clone(&self.ports);
         let job_id = self.arguments.job_id;
         let task_id = lookup.task_id;
         let shares_work = self.machine.shares_work(lookup.task_id);
@@ -78,7 +78,7 @@ impl LeadShell {
     }
 
     pub(super) fn compose(&mut self, partial: PartialResult) {
-        let ports = self.ports.clone();
+        let ports = Arc::clone(&self.ports);
         self.spawn(async move {
             let body = compose_partial_result(&partial, &ports).await;
             input_message(LeadInput::PartialReady { body })

@@ -29,7 +29,7 @@ impl LeadShell {
             return;
         };
         let job_id = job.job_id;
-        let ports = self.ports.clone();
+        let ports = Arc::clone(&self.ports);
         let loading = async move {
             let items = load_items(&*ports.store, &table).await?;
             let mut writes = None;

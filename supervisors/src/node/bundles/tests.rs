@@ -28,8 +28,12 @@ fn bundle_cache_is_bounded() {
 
 #[tokio::test]
 async fn a_new_job_finds_its_bundle_after_an_eviction() {
-    let bundles = BundleCache::new(&crate::testing::bundles(), Arc::default()).expect("the bundle has no flaw");
-    let own = Bundle { name: "own".to_owned(), ..anthill_brief::bundle() };
+    let bundles =
+        BundleCache::new(&crate::testing::bundles(), Arc::default()).expect("the bundle has no flaw");
+    let own = Bundle {
+        name: "own".to_owned(),
+        ..anthill_brief::bundle()
+    };
     let roles = build_roles(own, ProgramFiles::default(), &[]).expect("the bundle has no flaw");
     let prepared = PreparedBundle::new(roles).expect("it serializes");
     let spec = serde_json::from_str(r#"{"name": "job", "goal": "Work."}"#).expect("a spec");
@@ -39,8 +43,11 @@ async fn a_new_job_finds_its_bundle_after_an_eviction() {
     }
     let dir = tempfile::tempdir().expect("a directory");
     let clock = Arc::new(anthill_contracts::ports::clock::SystemClock::new());
-    let store = anthill_store::SqliteStore::open(dir.path(), clock, anthill_store::StoreOptions::default()).expect("it opens");
+    let store = anthill_store::SqliteStore::open(dir.path(), clock, anthill_store::StoreOptions::default())
+        .expect("it opens");
     assert!(bundles.load_roles(Some(&spec), &store).await.is_err());
-    let roles = bundles.load_roles_with(Some(&spec), &prepared.blobs(), &store).await;
+    let roles = bundles
+        .load_roles_with(Some(&spec), &prepared.blobs(), &store)
+        .await;
     assert_eq!(roles.expect("the job's blobs hold it").bundle().name, "own");
 }

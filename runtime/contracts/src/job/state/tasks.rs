@@ -13,7 +13,8 @@ use crate::id::TaskId;
 #[serde(from = "Vec<(TaskId, TaskState)>")]
 pub struct JobTasks {
     list: Vec<(TaskId, TaskState)>,
-    positions: HashMap<TaskId, usize>,
+    /// Every event looks a task up several times, so the hash function is a fast one.
+    positions: HashMap<TaskId, usize, foldhash::fast::RandomState>,
 }
 
 impl JobTasks {

@@ -98,10 +98,7 @@ impl Cluster {
     }
 
     /// Returns a function that writes an item to a feed and returns whether the feed is still open.
-    pub fn feed_writer<T: Serialize>(
-        &self,
-        FeedAddress(to, id): FeedAddress,
-    ) -> impl Fn(T) -> bool + use<T> {
+    pub fn feed_writer<T: Serialize>(&self, FeedAddress(to, id): FeedAddress) -> impl Fn(T) -> bool + use<T> {
         let closed = Arc::new(SetOnce::new());
         lock(&self.0.relay.writers).insert(id, Arc::downgrade(&closed));
         let cluster = self.clone();

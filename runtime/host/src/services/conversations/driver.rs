@@ -57,12 +57,12 @@ impl ConversationService {
         let log = self.advance(address).await?;
         let mut next = None;
         match log.map(|log| log.state.next_deadline()) {
-            Some(Some(due)) => next = Some(self.schedule_wake(address, due, 0).await?),
+            Some(Some(due)) => next = Some(self.schedule_wake(address, due).await?),
             Some(None) => {}
             None => self.logs.purge(address).await?,
         }
         for wake in wakes.iter().filter(|wake| Some(*wake) != next.as_ref()) {
-            self.logs.control.remove(WAKES, wake.clone(), 1).await?;
+            self.logs.control.remove_unsynced(WAKES, wake.clone(), 1).await?;
         }
         Ok(())
     }

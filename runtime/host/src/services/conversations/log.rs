@@ -75,6 +75,12 @@ pub(super) struct ConversationLog<'a> {
     snapshot_seq: u64,
 }
 
+/// Whether an entry is written without a sync, and so may be shown only once another follows it. The start of a turn becomes
+/// durable with the idempotency key of the turn's job, which is stored before that job is.
+pub(super) const fn is_provisional(event: &ConversationEvent) -> bool {
+    matches!(event, ConversationEvent::Started { .. })
+}
+
 fn head_name(tenant: &TenantId, key: &str) -> String {
     format!("{tenant}/{}", Digest::of(key.as_bytes()))
 }
@@ -258,8 +264,7 @@ impl ConversationLogs {
         Ok(records)
     }
 
-    /// Writes a value of any size. A value that exceeds the row limit is stored in chunks, and the row
-    /// contains the prefix of the chunks' names.
+    /// Writes a value of any size.
     pub(super) async fn save(
         &self,
         address: &ConversationAddress,
@@ -267,6 +272,17 @@ impl ConversationLogs {
         version: u64,
         value: &(impl Serialize + Sync),
     ) -> Result<bool, StoreError> {
+        let value = self.encode(address, value).await?;
+        self.control.swap(LOGS, ControlRow { name, version, value }).await
+    }
+
+    /// Returns the content of a value's row. A value that exceeds the row limit is stored in chunks, and the row contains the prefix
+    /// of the chunks' names.
+    async fn encode(
+        &self,
+        address: &ConversationAddress,
+        value: &(impl Serialize + Sync),
+    ) -> Result<Vec<u8>, StoreError> {
         let mut value = serde_json::to_vec(value).map_err(|error| StoreError::Invalid {
             detail: error.to_string(),
         })?;
@@ -274,7 +290,7 @@ impl ConversationLogs {
             let prefix = format!("{}/p/{}/", address.id, Digest::of(&value));
             for (number, part) in value.chunks(ControlRow::VALUE_BYTES_MAX).enumerate() {
                 self.control
-                    .swap(
+                    .swap_unsynced(
                         LOGS,
                         ControlRow {
                             name: format!("{prefix}{number}"),
@@ -286,7 +302,7 @@ impl ConversationLogs {
             }
             value = serde_json::Value::from(prefix).to_string().into_bytes();
         }
-        self.control.swap(LOGS, ControlRow { name, version, value }).await
+        Ok(value)
     }
 
     pub(super) async fn decode<T: DeserializeOwned>(&self, mut row: ControlRow) -> Result<T, StoreError> {
@@ -392,11 +408,17 @@ impl ConversationLog<'_> {
             event,
             attachment,
         };
-        if !self
-            .logs
-            .save(&self.address, self.address.entry_row(seq), 0, &record)
-            .await?
-        {
+        let row = ControlRow {
+            name: self.address.entry_row(seq),
+            version: 0,
+            value: self.logs.encode(&self.address, &record).await?,
+        };
+        let writing = if is_provisional(&record.event) {
+            self.logs.control.swap_unsynced(LOGS, row)
+        } else {
+            self.logs.control.swap(LOGS, row)
+        };
+        if !writing.await? {
             return self.refresh().await.map(|()| None);
         }
         crate::metrics::record_conversation_event(&record.event);

@@ -165,7 +165,9 @@ impl ConversationService {
             return Ok(None);
         };
         let name = format!("{}/m/{}", log.address.id, Digest::of(wanted.as_bytes()));
-        if rows::save(&*self.logs.control, LOGS, &name, 0, &log.state.seq).await? {
+        // The row becomes durable with the message's entry.
+        let row = rows::json_row(&name, 0, &log.state.seq)?;
+        if self.logs.control.swap_unsynced(LOGS, row).await? {
             return Ok(None);
         }
         let mut after = rows::load(&*self.logs.control, LOGS, &name).await?.1.unwrap_or(0);

@@ -15,7 +15,7 @@ use anthill_supervisors::conversation::not_found;
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use tokio::time::{sleep, timeout};
 
-use super::log::ConversationAddress;
+use super::log::{ConversationAddress, is_provisional};
 use super::outcome::read_preface;
 use super::{ConversationService, TICK};
 
@@ -34,7 +34,8 @@ impl ConversationService {
         let interval = if self.cluster.is_shared() { TICK / 4 } else { wait };
         loop {
             let changed = self.logs.changes(address).notified();
-            let entries = self.logs.entries(address, after).await?;
+            let mut entries = self.logs.entries(address, after).await?;
+            entries.pop_if(|entry| is_provisional(&entry.event));
             let left = end.saturating_sub(self.logs.clock.mono());
             if !entries.is_empty() || left.is_zero() {
                 return Ok(entries);

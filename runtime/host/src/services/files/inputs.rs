@@ -183,6 +183,7 @@ impl DaemonFiles {
         )));
         let sources = boot::open_inputs(&inputs, SourceLimits::from_spec(&spec.work), &self.data_dir)?
             .with_images(spec.uses_images());
+        boot::reject_unread_documents(spec, &sources)?;
         Ok(Arc::new(
             sources
                 .with_labels(&labels)

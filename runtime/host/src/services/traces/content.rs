@@ -6,7 +6,7 @@
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::job::protocol::without_exception;
-use anthill_contracts::job::request::{JournaledRequest, RequestDelta};
+use anthill_contracts::job::request::{JournaledRequest, RequestDelta, read_request};
 use anthill_contracts::ports::model::{Message, ModelReply, ModelRequest, StopReason};
 use anthill_contracts::ports::store::BlobStore;
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
@@ -21,8 +21,8 @@ use super::spans::{int_attribute, string_array_attribute, string_attribute};
 const CONTENT_CHARS_MAX: usize = 8_000;
 
 /// Returns the attributes of a step with these request and response blobs. Unreadable parts are omitted.
-pub(super) async fn step_attributes(store: &dyn BlobStore, request: Digest, answer: Digest) -> Vec<KeyValue> {
-    let (Ok(request), Ok(answer)) = (store.blob(request).await, store.blob(answer).await) else {
+pub(super) async fn step_attributes(store: &dyn BlobStore, digest: Digest, answer: Digest) -> Vec<KeyValue> {
+    let (Ok(request), Ok(answer)) = (store.blob(digest).await, store.blob(answer).await) else {
         return Vec::new();
     };
     let request = request.bytes();
@@ -31,6 +31,10 @@ pub(super) async fn step_attributes(store: &dyn BlobStore, request: Digest, answ
         let load = |digest| store.blob(digest).err_into().boxed();
         let request = match request {
             JournaledRequest::Whole(request) => *request,
+            // A delta that retains no message starts a conversation, so its span has the system prompt too.
+            JournaledRequest::Added(addition) if addition.kept == 0 => {
+                read_request(digest, &load, |_| None).await.unwrap_or_default()
+            }
             JournaledRequest::Added(addition) => addition
                 .unquoted(&load)
                 .await

@@ -22,6 +22,7 @@ const LOG_FILE: &str = "knowledge.db-wal";
 
 struct CommitRequest {
     batch: KnowledgeBatch,
+    needs_sync: bool,
     reply: oneshot::Sender<CommitResult>,
 }
 
@@ -37,6 +38,7 @@ impl KnowledgeWriterHandle {
     pub(super) fn enqueue_batch(
         &self,
         batch: KnowledgeBatch,
+        needs_sync: bool,
     ) -> Result<oneshot::Receiver<CommitResult>, KnowledgeError> {
         self.health.check().map_err(knowledge_error)?;
         let queue = self.queue.read().unwrap_or_else(PoisonError::into_inner);
@@ -44,7 +46,11 @@ impl KnowledgeWriterHandle {
             .as_ref()
             .ok_or_else(|| knowledge_error(self.health.closed_error()))?;
         let (reply, answer) = oneshot::channel();
-        match queue.try_send(CommitRequest { batch, reply }) {
+        match queue.try_send(CommitRequest {
+            batch,
+            needs_sync,
+            reply,
+        }) {
             Ok(()) => Ok(answer),
             Err(TrySendError::Full(_)) => Err(KnowledgeError::Busy),
             Err(TrySendError::Disconnected(_)) => Err(knowledge_error(self.health.closed_error())),
@@ -168,6 +174,7 @@ impl KnowledgeWriter {
     }
 
     fn write(&mut self, group: &[CommitRequest]) -> rusqlite::Result<()> {
+        schema::set_synced(&self.conn, group.iter().any(|command| command.needs_sync))?;
         let tx = self
             .conn
             .transaction_with_behavior(TransactionBehavior::Immediate)?;

@@ -125,13 +125,14 @@ impl<'a> WriteGroup<'a> {
         let sql = "INSERT INTO frames (id, epoch, at, body, hash) VALUES (?1, ?2, ?3, ?4, ?5)";
         let key = lease.frame_key(header.seq);
         lease.head.advance(header, hash);
-        let row = params![key, header.epoch, header.at.0, append.body, hash.as_bytes()];
+        let stored = append.packed.as_ref().unwrap_or(&append.body);
+        let row = params![key, header.epoch, header.at.0, stored, hash.as_bytes()];
         let inserted = self
             .conn
             .prepare_cached(sql)
             .and_then(|mut statement| statement.execute(row));
         inserted.map_err(|error| write_failure(&error))?;
-        let mut size = ROW_BYTES + append.body.len() as u64;
+        let mut size = ROW_BYTES + stored.len() as u64;
         for blob in &append.blobs {
             let is_new = blobs::insert(self.conn, blob).map_err(|error| write_failure(&error))?;
             // Add the blob to the job's size. A shared blob counts toward every job that includes it, so that it is
@@ -156,7 +157,7 @@ impl<'a> WriteGroup<'a> {
             bytes: append.body.len(),
         });
         self.report.frames += 1;
-        self.report.frame_bytes += append.body.len() as u64;
+        self.report.frame_bytes += stored.len() as u64;
         Ok(Ok(WriteAck::Done))
     }
 

@@ -72,6 +72,7 @@ fn append(number: u128, seq: u64) -> WriteOp {
     };
     let body = encode_events(&[JobEvent::JobCancelled { wall_ms: seq }]).expect("it encodes");
     WriteOp::Append(PreparedAppend {
+        packed: None,
         header,
         body,
         events: Arc::default(),

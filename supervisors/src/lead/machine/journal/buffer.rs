@@ -65,6 +65,10 @@ pub(crate) struct Outbox {
     pub(crate) buffered: usize,
     pub(crate) blobs: Vec<Blob>,
     pub(crate) deferred: Vec<DeferredAction>,
+    /// The number of `deferred` that do not require a frame by themselves.
+    pub(crate) patient: usize,
+    /// Whether the job is in its [opening](super::coalescing).
+    pub(crate) is_opening: bool,
     /// Actions to issue without waiting for a sync. This is safe because anything that they cause is journaled after the
     /// events that they depend on.
     pub(crate) ready: Vec<DeferredAction>,
@@ -76,6 +80,25 @@ pub(crate) struct Outbox {
     pub(crate) tasks_seq: u64,
     /// The last frame in which a subtask changed its parent's workspace copy.
     pub(crate) copies_seq: u64,
+}
+
+impl Outbox {
+    /// Whether nothing that is waiting requires a frame.
+    pub(crate) const fn can_wait(&self) -> bool {
+        self.events.len() == self.buffered && self.deferred.len() == self.patient
+    }
+
+    /// Lets everything that is waiting go with a later frame.
+    pub(crate) const fn postpone(&mut self) {
+        self.buffered = self.events.len();
+        self.patient = self.deferred.len();
+    }
+
+    /// Makes everything that is waiting require a frame.
+    pub(crate) const fn expedite(&mut self) {
+        self.buffered = 0;
+        self.patient = 0;
+    }
 }
 
 impl JournalBuffer {

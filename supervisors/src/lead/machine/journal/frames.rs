@@ -90,8 +90,12 @@ impl<B: MutantConfig> Lead<B> {
     }
 
     fn issue_ready_actions(&mut self, out: &mut Vec<LeadAction>) {
-        while !self.journal.outbox.ready.is_empty() {
+        loop {
+            self.run_ahead();
             let ready = std::mem::take(&mut self.journal.outbox.ready);
+            if ready.is_empty() {
+                return;
+            }
             // An action that cannot be performed is handled immediately, which may emit events or add more ready
             // actions.
             self.issue_actions(ready, out);
@@ -103,6 +107,7 @@ impl<B: MutantConfig> Lead<B> {
         self.issue_ready_actions(out);
         if self.mutants.enabled().acknowledge_before_sync {
             let held = std::mem::take(&mut self.journal.outbox.deferred);
+            self.journal.outbox.patient = 0;
             self.issue_actions(held, out);
         }
         while self.journal.outbox.events.is_empty() {
@@ -119,12 +124,12 @@ impl<B: MutantConfig> Lead<B> {
             self.issue_actions(held, out);
             self.issue_ready_actions(out);
         }
+        self.postpone_opening();
         let outbox = &mut self.journal.outbox;
-        let can_wait = outbox.events.len() == outbox.buffered && outbox.deferred.is_empty();
-        if can_wait || outbox.in_flight.len() >= FRAMES_AHEAD_MAX {
+        if outbox.can_wait() || outbox.in_flight.len() >= FRAMES_AHEAD_MAX {
             return;
         }
-        outbox.buffered = 0;
+        outbox.expedite();
         self.journal.seq += 1;
         let held = std::mem::take(&mut self.journal.outbox.deferred);
         let events = std::mem::take(&mut self.journal.outbox.events);

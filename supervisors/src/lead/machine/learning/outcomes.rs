@@ -191,7 +191,8 @@ impl JournalBuffer {
         let outcome = outcome.take();
         self.receipt_phases.insert(receipt_id, ReceiptPhase::Done);
         if kept {
-            self.emit(JobEvent::SignalCredited {
+            // If this event is lost, the next lead reports the run again, which changes nothing.
+            self.emit_buffered(JobEvent::SignalCredited {
                 task_id,
                 receipt_id,
                 outcome,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use anthill_actors::agent::{AgentKey, AgentKind};
+use anthill_actors::review::CriticTask;
 use anthill_actors::worker::WorkerTask;
 use anthill_contracts::id::{ModelName, TaskId, ToolCallId};
 use anthill_contracts::job::event::JobEvent;
@@ -99,9 +100,10 @@ impl<B: MutantConfig> Lead<B> {
                 AgentKind::Planner => AgentTask::Plan(Box::new(
                     self.task_context().planner_task(key, task, &spec, round),
                 )),
-                AgentKind::Critic => AgentTask::Review(Box::new(
-                    self.task_context().critic_task(key, task, &spec, round)?,
-                )),
+                AgentKind::Critic => AgentTask::Review(Box::new(CriticTask {
+                    unstored: self.unstored_work(key.task_id),
+                    ..self.task_context().critic_task(key, task, &spec, round)?
+                })),
                 AgentKind::Worker => AgentTask::Work(Box::new(self.worker_task(key, task, &spec)?)),
             },
             spec,

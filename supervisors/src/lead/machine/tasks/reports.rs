@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use anthill_actors::agent::{AgentCommand, AgentEvent, AgentFailure, AgentKey, AgentKind, AgentReport};
+use anthill_actors::agent::{
+    AgentCommand, AgentEvent, AgentFailure, AgentKey, AgentKind, AgentReport, Reservation,
+};
 use anthill_actors::step_agent::TIMEOUT_PAUSE_SUFFIX;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::{StepId, TaskId};
@@ -61,13 +63,7 @@ impl<B: MutantConfig> Lead<B> {
                 edit,
                 next,
             } => {
-                if self.on_step_taken(from, *step, blobs, edit)
-                    && let Some(wanted) = next
-                {
-                    // Budget released by this step goes to earlier waiters first.
-                    self.retry_budget_waiters();
-                    self.on_reserve(from, wanted);
-                }
+                self.on_step_reported(from, *step, blobs, edit, next);
             }
             AgentEvent::Posted {
                 version,
@@ -75,8 +71,14 @@ impl<B: MutantConfig> Lead<B> {
                 lessons,
                 edit,
             } => {
+                let can_wait = self.journal.outbox.patient > 0
+                    && version.change.is_none()
+                    && self.may_end_in_one_frame(from);
                 self.journal.stage_lessons(from.task_id, lessons, &body);
                 self.on_posted(from, version, body, edit);
+                if can_wait {
+                    self.review_ahead();
+                }
             }
             AgentEvent::Reviewed { review } => self.on_reviewed(from, review),
             AgentEvent::Merged(merged) => {
@@ -103,6 +105,26 @@ impl<B: MutantConfig> Lead<B> {
             AgentEvent::FallsBack { from: model, to } => self.fall_back(from, model, to),
             AgentEvent::Failed { failure } => self.on_failed(from, failure),
             AgentEvent::Blocked(blocker) => self.on_blocked(from, blocker),
+        }
+    }
+
+    /// Records a step that an agent reports, and reserves its next one.
+    fn on_step_reported(
+        &mut self,
+        from: AgentKey,
+        step: StepRecord,
+        blobs: Vec<Blob>,
+        edit: Option<Box<Blob>>,
+        next: Option<Reservation>,
+    ) {
+        let can_wait = next.is_none() && self.may_end_in_one_frame(from);
+        let is_recorded = self.on_step_taken(from, step, blobs, edit);
+        if let Some(wanted) = next.filter(|_| is_recorded) {
+            // Budget released by this step goes to earlier waiters first.
+            self.retry_budget_waiters();
+            self.on_reserve(from, wanted);
+        } else if can_wait && is_recorded {
+            self.journal.outbox.postpone();
         }
     }
 

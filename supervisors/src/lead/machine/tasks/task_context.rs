@@ -114,6 +114,7 @@ impl<'a> TaskContext<'a> {
             .filter(|_| verifies)
             .and_then(|plan| plan.nodes.get(verified_node(self.job, index)?));
         Some(CriticTask {
+            unstored: None,
             inputs: (task.item.clone(), input_digests(self.job, maker.unwrap_or(node))),
             spec: Arc::clone(spec),
             node: Arc::clone(node),

@@ -38,7 +38,13 @@ impl Told {
     }
 
     fn begin(&mut self, budget: BudgetLimits, topup: Option<BudgetLimits>) {
-        let spec = serde_json::json!({"name": "t", "goal": "why?", "budget": budget});
+        self.begin_job(
+            serde_json::json!({"name": "t", "goal": "why?", "budget": budget}),
+            topup,
+        );
+    }
+
+    fn begin_job(&mut self, spec: serde_json::Value, topup: Option<BudgetLimits>) {
         let node_id = NodeId::new(1, 1);
         let epoch = self.lead.job().epoch + 1;
         let spec = Some(Arc::new(serde_json::from_value(spec).expect("the spec is valid")));
@@ -371,6 +377,7 @@ fn resumed_lead_starts_no_dependents_of_failed_tasks() {
         node("last", NodeKind::Reduce, &["again", "other"]),
     ]));
     first.report(worker("answer"), failed(ReasonCode::ContractViolation));
+    first.hear(LeadInput::Flush);
     let mut resumed = Told::over(&first.events);
     resumed.begin(BudgetLimits::default(), None);
     let other = AgentKey {
@@ -718,7 +725,7 @@ fn frames_in_flight_are_limited() {
         });
         frames.collect::<Vec<u64>>()
     };
-    let spec = serde_json::json!({"name": "t", "goal": "why?"});
+    let spec = serde_json::json!({"name": "t", "goal": "why?", "inputs": [{"path": "documents"}]});
     let begin = LeadInput::Start(RunStart {
         node_id: NodeId::new(1, 1),
         epoch: 1,
@@ -740,6 +747,7 @@ fn frames_in_flight_are_limited() {
     assert_eq!(appended(LeadInput::Appended { seq: 1 }), [most + 1]);
 }
 
+mod coalescing;
 mod pausing;
 mod proposals;
 mod questions;
