@@ -23,10 +23,12 @@ WORKDIR /build
 COPY . .
 # The image is built without .git: pass `--build-arg ANTHILL_COMMIT=$(git rev-parse HEAD)` to have `--version` name the commit.
 ARG ANTHILL_COMMIT
+# The Cargo profile: `release` or `dist`.
+ARG PROFILE=release
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/build/target \
-    cargo build --locked --release --package anthill --bin anthill \
-    && cp target/release/anthill /usr/local/bin/
+    cargo build --locked --profile "$PROFILE" --package anthill --bin anthill \
+    && cp "target/$PROFILE/anthill" /usr/local/bin/
 
 FROM debian:trixie-slim
 # The image tag above also determines the versions of these packages.

@@ -23,9 +23,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anthill_contracts::fault::UserError;
-use anthill_endpoint::http::is_loopback;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::services::CallerServices;
+use anthill_endpoint::http::is_loopback;
 use reqwest::Method;
 
 use bundles::BundlesClient;

@@ -7,8 +7,8 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use indicatif::MultiProgress;
 
-use crate::invocation::CliInvocation;
 use crate::config::{Config, Overrides};
+use crate::invocation::CliInvocation;
 use crate::job_policy;
 use crate::reload::Startup;
 use crate::telemetry::LogFilterHandle;

@@ -64,9 +64,10 @@ impl UnreadParts {
 pub(super) fn parse_note(line: &str) -> Option<(&str, SkipReason)> {
     let inner = line.strip_prefix('[')?.strip_suffix(".]")?;
     let (part, words) = inner.rsplit_once(" was not read: ")?;
-    // Texts stored by earlier releases use this wording.
-    let stored = words
-        .starts_with("an old Office format")
+    // Texts stored by earlier releases, or by a build with other features, use these wordings.
+    let stored = ["an old Office format", "a format that is not read"]
+        .iter()
+        .any(|start| words.starts_with(start))
         .then_some(SkipReason::OldFormat);
     let reason = REASONS
         .into_iter()

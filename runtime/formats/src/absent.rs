@@ -1,4 +1,5 @@
-//! Takes the place of the extractor in a build without the feature `documents`. It recognizes the same files, and reads none.
+//! Takes the place of the extractor in a build without the feature `documents`. It recognizes the same files, and skips
+//! each as a format that is not read, whose description then names the feature.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -26,24 +27,16 @@ impl Extractor for ChildExtractor {
     }
 
     fn extract(&self, _: &str, _: &[u8]) -> Result<ExtractedText, SkipReason> {
-        Err(missing_feature())
+        Err(SkipReason::OldFormat)
     }
 
     fn sheets(&self, _: &[u8]) -> Result<Vec<(SheetLayout, String)>, SkipReason> {
-        Err(missing_feature())
+        Err(SkipReason::OldFormat)
     }
 
     fn attachment(&self, _: &[u8]) -> Result<PreparedAttachment, SkipReason> {
-        Err(missing_feature())
+        Err(SkipReason::OldFormat)
     }
-}
-
-/// Logs the cause, because a skip reason carries no text.
-fn missing_feature() -> SkipReason {
-    tracing::warn!(
-        "PDF, Office, mail and image files need the Cargo feature `documents`, and anthill was built without it"
-    );
-    SkipReason::ReaderFailed
 }
 
 /// Returns `None`, because this build starts no extraction processes.
