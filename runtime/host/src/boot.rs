@@ -246,6 +246,10 @@ pub fn node_arguments(config: &Config, context: NodeDependencies) -> Result<Node
     ))
 }
 
+#[cfg_attr(
+    not(feature = "mcp"),
+    expect(clippy::needless_pass_by_value, reason = "only MCP uses `control`")
+)]
 pub(crate) fn build_node_arguments(
     config: &Config,
     context: NodeDependencies,

@@ -23,7 +23,7 @@ pub(crate) enum TraceExportHandle {}
 #[cfg(not(feature = "server"))]
 impl TraceExportHandle {
     /// Fails if a collector is configured.
-    pub fn start(
+    pub(crate) fn start(
         config: &crate::config::Config,
         _: Arc<dyn Engine>,
         _: Option<Arc<dyn anthill_contracts::ports::control::ControlStore>>,

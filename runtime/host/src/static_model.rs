@@ -25,8 +25,8 @@ mod files {
         Err(crate::features::missing("an embedding model without a provider", "embeddings").into())
     }
 
-    pub(super) fn download(_: &str, folder: PathBuf) -> impl Future<Output = LoadResult> {
-        async move { read(&folder) }
+    pub(super) async fn download(_: &str, folder: PathBuf) -> LoadResult {
+        read(&folder)
     }
 }
 

@@ -54,6 +54,10 @@ pub async fn source(jobs: &dyn JobReads, job_id: JobId) -> Result<Option<TableSo
     Ok(first.first().and_then(Frame::table_source).cloned())
 }
 
+#[cfg_attr(
+    not(feature = "documents"),
+    expect(clippy::unused_async, reason = "only a workbook is read")
+)]
 async fn start_writer(
     jobs: &dyn JobReads,
     job_id: JobId,

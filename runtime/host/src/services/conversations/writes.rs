@@ -12,7 +12,7 @@ use anthill_supervisors::lead::turns::TurnWritesSource;
 
 use super::log::{ConversationAddress, ConversationLogs, LOGS};
 use super::{ConversationService, TICK};
-use crate::boot::mcp::client::OpenControlStore;
+use crate::boot::OpenControlStore;
 use crate::services::rows;
 
 /// The number of rows read per page. It is small because most conversations have no shared writes, and the last page also
