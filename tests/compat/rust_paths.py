@@ -66,6 +66,7 @@ class Workspace:
             "--edition=2024",
             "--allow=warnings",
             "--deny=rustdoc::broken_intra_doc_links",
+            *(f'--cfg=feature="{feature}"' for feature in library["features"]),
         ]
         for dependency in self.dependencies[found[0]]:
             if dependency["pkg"] in self.libraries:
