@@ -49,6 +49,28 @@ pub struct KnowledgeHandle {
 }
 
 impl KnowledgeHandle {
+    /// Records the outcome of one of the [`Self::open_receipts`], unless that receipt has been deleted since.
+    pub async fn conclude_stored(&self, conclusion: RunReport) -> Result<(), KnowledgeError> {
+        self.send_report(conclusion, true).await
+    }
+
+    async fn send_report(&self, conclusion: RunReport, was_stored: bool) -> Result<(), KnowledgeError> {
+        let copy = (self.ended.receiver_count() > 0).then(|| conclusion.clone());
+        let conclusion = Box::new(conclusion);
+        self.call(|reply| KnowledgeMessage::Run {
+            request: RunRequest::Conclude {
+                conclusion,
+                was_stored,
+                reply,
+            },
+        })
+        .await?;
+        if let Some(report) = copy {
+            drop(self.ended.send(report));
+        }
+        Ok(())
+    }
+
     /// Returns the number of messages in the actor's mailbox.
     pub fn backlog(&self) -> usize {
         self.current.backlog()
@@ -184,18 +206,7 @@ impl Knowledge for KnowledgeHandle {
     }
 
     fn conclude(&self, conclusion: RunReport) -> BoxFuture<'_, Result<(), KnowledgeError>> {
-        Box::pin(async move {
-            let copy = (self.ended.receiver_count() > 0).then(|| conclusion.clone());
-            let conclusion = Box::new(conclusion);
-            self.call(|reply| KnowledgeMessage::Run {
-                request: RunRequest::Conclude { conclusion, reply },
-            })
-            .await?;
-            if let Some(report) = copy {
-                drop(self.ended.send(report));
-            }
-            Ok(())
-        })
+        Box::pin(self.send_report(conclusion, false))
     }
 }
 

@@ -555,12 +555,19 @@ impl KnowledgeState {
                 vector,
                 reply,
             } => self.recall(&request, vector.as_ref(), reply, permit),
-            RunRequest::Conclude { conclusion, reply } => match self.conclude(*conclusion, None) {
-                Ok(()) => self.reply_when_durable((), reply, permit),
-                Err(error) => {
-                    let _ = reply.send(Err(error));
+            RunRequest::Conclude {
+                conclusion,
+                was_stored,
+                reply,
+            } => {
+                if !was_stored && self.may_have_lost(&conclusion.receipt) {
+                    self.adopt_receipt(&conclusion.receipt);
                 }
-            },
+                match self.conclude(*conclusion, None) {
+                    Ok(()) => self.reply_when_durable((), reply, permit),
+                    Err(error) => drop(reply.send(Err(error))),
+                }
+            }
         }
     }
 
@@ -609,8 +616,8 @@ impl KnowledgeState {
             // The receipt of a choice is derived from the job's journal.
             conclusion.receipt.at = conclusion.at;
             self.adopt_receipt(&conclusion.receipt);
-        } else if self.arguments.archive.is_some() || self.may_have_lost(&conclusion.receipt) {
-            // After a failover or a power failure, the receipt is known only from the job's journal.
+        } else if self.arguments.archive.is_some() {
+            // After a failover, the receipt is known only from the job's journal.
             self.adopt_receipt(&conclusion.receipt);
         }
         let Some((receipt, is_concluded)) = self.recent.receipts.get_mut(&id) else {
@@ -650,6 +657,7 @@ impl KnowledgeState {
     /// Whether a power failure may have lost a job's receipt: an earlier process issued it, and it is too young to have expired.
     fn may_have_lost(&self, receipt: &Receipt) -> bool {
         receipt.external.is_none()
+            && chosen_signal_id(receipt).is_none()
             && receipt.at < self.started_at
             && self.now().saturating_sub(receipt.at.0) < self.arguments.params.receipt_life_ms
     }

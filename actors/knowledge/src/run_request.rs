@@ -20,6 +20,8 @@ pub(super) enum RunRequest {
     /// Records the outcome of a run.
     Conclude {
         conclusion: Box<RunReport>,
+        /// Whether the sender found the receipt in the store. If it is gone now, it was deleted and not lost.
+        was_stored: bool,
         reply: Reply<()>,
     },
 }

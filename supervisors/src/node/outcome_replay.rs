@@ -17,7 +17,7 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::knowledge::recall::RunReport;
 use anthill_contracts::knowledge::signal::Receipt;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::knowledge::{Knowledge, KnowledgeError};
+use anthill_contracts::ports::knowledge::KnowledgeError;
 use anthill_contracts::ports::store::{JobRow, Store, StoreError};
 use anthill_knowledge::KnowledgeHandle;
 use tokio::task::JoinSet;
@@ -89,7 +89,7 @@ async fn replay_outcomes(
             }
         };
         for end in ends {
-            let is_taken_in = report_outcome(knowledge as &dyn Knowledge, end).await;
+            let is_taken_in = report_outcome(end, |end| knowledge.conclude_stored(end)).await;
             if !tally.record(is_taken_in) {
                 return Ok(tally.accepted);
             }

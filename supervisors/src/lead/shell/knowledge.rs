@@ -6,7 +6,7 @@ use std::time::Duration;
 use anthill_actors::agent::AgentKey;
 use anthill_contracts::job::document::DocumentSlice;
 use anthill_contracts::knowledge::recall::{RecallRequest, RunReport, SnapshotRef};
-use anthill_contracts::ports::knowledge::{Knowledge, KnowledgeError};
+use anthill_contracts::ports::knowledge::KnowledgeError;
 use anthill_otp::mailbox::Envelope;
 use futures::future::{BoxFuture, join_all};
 use tracing::{Instrument as _, debug, warn};
@@ -30,11 +30,14 @@ const KNOWLEDGE_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Sends a run report to the knowledge actor, retrying while it is busy or unavailable. Returns `false` if the report
 /// was not accepted before the deadline, in which case it is dropped for now.
-pub(crate) async fn report_outcome(knowledge: &dyn Knowledge, conclusion: RunReport) -> bool {
+pub(crate) async fn report_outcome<F: Future<Output = Result<(), KnowledgeError>>>(
+    conclusion: RunReport,
+    conclude: impl Fn(RunReport) -> F,
+) -> bool {
     let receipt_id = conclusion.receipt.receipt_id;
     let telling = async {
         loop {
-            match knowledge.conclude(conclusion.clone()).await {
+            match conclude(conclusion.clone()).await {
                 Ok(()) => break Ok(()),
                 Err(KnowledgeError::Busy | KnowledgeError::Away) => {
                     tokio::time::sleep(KNOWLEDGE_RETRY_DELAY).await;
@@ -152,7 +155,7 @@ impl LeadShell {
                 if let Some(cost) = cost {
                     knowledge.count_cost(&report.receipt, cost);
                 }
-                let is_acknowledged = report_outcome(&*knowledge, report).await;
+                let is_acknowledged = report_outcome(report, |report| knowledge.conclude(report)).await;
                 if !is_acknowledged {
                     metrics::report_dropped("run");
                 }
