@@ -159,8 +159,8 @@ fn job_verdict_does_not_override_task_verdicts() {
     let served = Served::start("");
     let output = follow(&served.place, &commands("docs/guides/feedback.md"));
     for expected in [
-        "good for 11 tasks, 1 unchanged",
-        "stations (Station crews swap batteries.)",
+        "good for 2 tasks, 1 unchanged",
+        "accounts (Accounts refunds double charges.)",
         "counted as human",
         "the earlier verdict's correction is withdrawn",
     ] {
@@ -171,14 +171,14 @@ fn job_verdict_does_not_override_task_verdicts() {
         .run([
             "job",
             "verdict",
-            "triage",
+            "classify",
             "bad",
             "--comment",
             "Read it twice.",
             "--json",
         ])
         .json();
-    assert_eq!(changed["changed"], 11);
+    assert_eq!(changed["changed"], 2);
     assert_eq!(changed["lessons"].as_array().map(Vec::len), Some(1));
-    assert_eq!(json!(runs(&served)), 13.0);
+    assert_eq!(json!(runs(&served)), 4.0);
 }
