@@ -13,7 +13,7 @@ fn set(to: &str) -> Value {
 
 #[test]
 fn deduplication_matches_the_guides_table() {
-    let page = manual::read("docs/guides/effects.md");
+    let page = manual::read("docs/reference/effects.md");
     let (_, table) = page.split_once("| The receiver gets |").expect("the table");
     let rows: Vec<&str> = table
         .lines()

@@ -8,10 +8,11 @@ use crate::served::commands::shell;
 
 const BEARER: Option<(&str, &str)> = Some(("authorization", "Bearer KEY"));
 
-/// Returns the one block of this language in the guide that contains the marker. It has at most five lines.
+/// Returns the one block of this language in the guide or its reference that contains the marker. It has at most
+/// five lines.
 #[track_caller]
 pub(super) fn snippet(language: &str, marker: &str) -> String {
-    let page = read("docs/guides/models.md");
+    let page = read("docs/guides/models.md") + &read("docs/reference/models.md");
     let fence = format!("```{language}\n");
     let blocks = page
         .split(&fence)
