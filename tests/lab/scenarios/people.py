@@ -82,7 +82,8 @@ def corrected_answer(world: World) -> None:
 
 def question_guide(world: World) -> None:
     world.provider.scripts = {"Washington": [Round([ASK])]}
-    script = next(script for script in guide_scripts("teams") if "ask_person" in script)
+    scripts = guide_scripts("../reference/teams")
+    script = next(script for script in scripts if "ask_person" in script)
     world.shell("set +e\n" + script.replace("anthropic/claude-sonnet-5-5", "mock/m"))
     assert world.status() == "succeeded"
 
