@@ -105,17 +105,16 @@ fn a_lesson_is_added_after_a_crash_during_its_job() {
     let served = Served::start(config);
     served
         .place
-        .write("script.toml", "[[rules]]\ntext = \"Day first.\"\n");
-    // The crash must precede the call, because a lost call is charged the job's whole budget.
-    served.place.run(["pause", "provider:scripted"]).ok();
+        .write("script.toml", "[[rules]]\nlatency = \"10m\"\n");
     let checker = Client::checker(&served);
     let reported = checker.ok(
         "outcome",
         &json!({ "receipt": checker.receipt(), "score": 0, "why": "wrong order" }),
     );
     assert!(reported["reflection"].is_string(), "{reported}");
-    let served = served.after_kill_and(|| ());
-    served.place.run(["resume", "provider:scripted"]).ok();
+    let script = served.place.path("script.toml");
+    let served = served
+        .after_kill_and(|| std::fs::write(script, "[[rules]]\ntext = \"Day first.\"\n").expect("written"));
     wait_for_lesson(&served, "reflection", "Day first.");
 }
 

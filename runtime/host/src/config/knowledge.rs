@@ -60,7 +60,7 @@ pub struct KnowledgeConfig {
 pub struct ReflectionConfig {
     /// The model. It receives redacted excerpts of tasks, attempts, transcripts and lessons. Since 0.1.
     pub model: ModelName,
-    /// The budget of each job. `tokens_out` defaults to 2000 and `steps` to 2. Since 0.1.
+    /// The budget of each job. `tokens_out` defaults to 4000 and `steps` to 2: one answer, and one that a crash loses. Since 0.1.
     #[serde(default)]
     pub budget: BudgetLimits,
     /// Maximum number of jobs per hour, for each tenant on each node. Since 0.1.
@@ -80,13 +80,20 @@ const fn consolidate_every() -> Millis {
 }
 
 impl ReflectionConfig {
+    const ANSWER_TOKENS: u64 = 2000;
+
     /// Returns the budget of each job, with defaults applied.
     pub fn budget(&self) -> BudgetLimits {
         BudgetLimits {
-            tokens_out: self.budget.tokens_out.or(Some(2000)),
+            tokens_out: self.budget.tokens_out.or(Some(2 * Self::ANSWER_TOKENS)),
             steps: self.budget.steps.or(Some(2)),
             ..self.budget
         }
+    }
+
+    /// Returns the output limit of a job's model call, which is what a lost call is charged.
+    pub fn answer_tokens_max(&self) -> u64 {
+        self.budget.tokens_out.unwrap_or(Self::ANSWER_TOKENS)
     }
 }
 

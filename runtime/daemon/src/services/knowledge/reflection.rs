@@ -240,7 +240,6 @@ impl ReflectionService {
         key: String,
     ) -> Result<JobId, UserError> {
         self.charge_hourly_limit(tenant)?;
-        let budget = self.config.budget();
         let spec = json!({
             "name": shape,
             "goal": "Write one lesson.",
@@ -248,9 +247,9 @@ impl ReflectionService {
             "shape": shape,
             "model": self.config.model,
             "params": params,
-            "budget": budget,
+            "budget": self.config.budget(),
             "knowledge": { "use": false },
-            "work": { "priority": 5, "answer_tokens_max": budget.tokens_out },
+            "work": { "priority": 5, "answer_tokens_max": self.config.answer_tokens_max() },
         });
         let submission = Submission {
             spec: serde_json::from_value(spec).map_err(|error| UserError::new(&codes::SPEC_VALUE, error))?,
