@@ -327,8 +327,18 @@ async def stock(part: str) -> str:
 
 /// Runs a job whose agent calls `stock` with one part after the other. Returns the results of all calls.
 fn call_in_turn(tool: &str, parts: &'static [&'static str]) -> Vec<String> {
-    let server = ModelServer::start(|call| {
+    call_in_turn_with(tool, parts, |_| ())
+}
+
+/// Like [`call_in_turn`], but runs `between` with the number of calls so far before the next one.
+fn call_in_turn_with(
+    tool: &str,
+    parts: &'static [&'static str],
+    between: impl Fn(usize) + Send + Sync + 'static,
+) -> Vec<String> {
+    let server = ModelServer::start(move |call| {
         let done = call.tool_outcomes().len();
+        between(done);
         match parts.get(done) {
             Some(part) => call.asks(&[ToolAsk {
                 id: &format!("c{done}"),
@@ -410,5 +420,62 @@ fn a_call_finds_no_iterator_file_or_task_of_an_earlier_one() {
             results.iter().all(|result| result.contains(r#"{"found": true}"#)),
             "{results:?}"
         );
+    }
+}
+
+#[test]
+fn a_function_is_loaded_again_when_what_it_has_read_may_have_changed() {
+    let shop = ModelServer::start(|call| call.says("Open."));
+    let data = Workplace::default();
+    let file = data.write("stock.txt", "old");
+    let header = format!(
+        "# anthill: effect = 'read'\n# anthill: may = {{ network = true, read = [\"{}\"] }}\nimport concurrent.futures, functools, os, socket, subprocess\nFILE = \"{}\"\n",
+        data.path("").display(),
+        file.display()
+    );
+    let address = shop.url().replace("http://", "");
+    let read = "open(FILE).read()";
+    for (module, result, expected) in [
+        (format!("STOCK = {read}"), "STOCK", ["old 1", "old 2", "new 1"]),
+        (
+            format!("load = functools.cache(lambda: {read})"),
+            "load()",
+            ["old 1", "old 2", "new 1"],
+        ),
+        (
+            format!("STOCK = concurrent.futures.ThreadPoolExecutor().submit(lambda: {read}).result()"),
+            "STOCK",
+            ["old 1", "old 2", "new 1"],
+        ),
+        (
+            "STOCK = {3: 'old', 4: 'new'}[os.stat(FILE).st_size]".to_owned(),
+            "STOCK",
+            ["old 1", "old 2", "new 1"],
+        ),
+        (
+            "STOCK = subprocess.check_output(['cat', FILE], text=True)".to_owned(),
+            "STOCK",
+            ["old 1", "old 1", "new 1"],
+        ),
+        (
+            format!("socket.create_connection('{address}'.split(':')).close()"),
+            "'any'",
+            ["any 1", "any 1", "any 1"],
+        ),
+    ] {
+        data.write("stock.txt", "old");
+        let tool = format!(
+            "{header}{module}\nCALLS = []\ndef stock(part: str):\n    'A singular name.'\n    CALLS.append(part)\n    return {result}.strip() + ' ' + str(len(CALLS))\n"
+        );
+        let file = file.clone();
+        let results = call_in_turn_with(&tool, &["a", "b", "c"], move |done| {
+            if done == 2 {
+                std::fs::write(&file, "new\n").expect("written");
+            }
+        });
+        assert_eq!(results.len(), expected.len());
+        for (result, expected) in results.iter().zip(expected) {
+            assert!(result.contains(expected), "{module}: {results:?}");
+        }
     }
 }

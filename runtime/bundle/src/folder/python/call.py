@@ -1,24 +1,33 @@
 """Calls a bundle's Python function: `tool NAME` for tools/NAME.py, or `check NAME` for programs/NAME.py.
 
-With ANTHILL_SERVE_CALLS set, a tool takes one call per line of input until a call fails or leaves state behind.
+With ANTHILL_SERVE_CALLS set to the JSON of its `may.read`, a tool takes one call per line of input until a call fails or its state may be stale.
 """
+
+from __future__ import annotations
 
 import ast
 import enum
 import functools
 import importlib.util
 import inspect
+import itertools
 import json
 import os
 import sys
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from types import FrameType
 from typing import Any, TextIO
 
 REJECTED = 1
 BROKEN = 2
 # Tells anthill that a tool which writes has changed nothing.
 NOT_CALLED = 65
+# Audit events whose first argument is a path, and those that may fetch data whose changes cannot be seen.
+FILE_EVENTS = {"open", "os.listdir", "os.scandir", "sqlite3.connect"}
+EXTERNAL_EVENTS = {"socket.connect", "subprocess.Popen", "os.system"}
+TRACKED_FILES_MAX = 1000
+GRANTED_FILES_MAX = 200
 
 
 def verdict(value: Any, is_condition: bool = False) -> Any:
@@ -70,7 +79,7 @@ def load(folder: str, name: str) -> Callable[..., Any]:
             raise TypeError(f"define the check at the top level, with `def {name}`")
         GuardReturns().generic_visit(found[-1])
     vars(module)["_anthill_verdict"] = verdict
-    exec(compile(tree, path, "exec"), vars(module))  # noqa: S102
+    exec(compile(tree, path, "exec", dont_inherit=True), vars(module))  # noqa: S102
     function: Callable[..., Any] = getattr(module, name)
     return function
 
@@ -164,23 +173,96 @@ def holds_iterator(folder: str) -> bool:
     )
 
 
-def list_files(folder: str) -> list[tuple[str, int, int]]:
-    found = []
-    for parent, folders, files in os.walk(folder):
-        for name in folders + files:
-            status = os.lstat(path := os.path.join(parent, name))
-            found.append((path, status.st_size, status.st_mtime_ns))
-    return found
+def list_files(folder: str) -> list[tuple[str, object]]:
+    return [(path, file_version(path)) for path in walk(folder) if path != folder]
+
+
+def walk(path: str) -> Iterator[str]:
+    yield path
+    for parent, folders, files in os.walk(path):
+        yield from (os.path.join(parent, name) for name in folders + files)
+
+
+def file_version(path: str) -> object:
+    try:
+        status = os.stat(path)
+    except (OSError, ValueError):
+        return None
+    return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
+
+
+def importing_file() -> str | None:
+    """Returns the file whose module-level code is running in this thread, other than this script."""
+    frame: FrameType | None = sys._getframe()
+    while frame and frame.f_code.co_name != "<module>":
+        frame = frame.f_back
+    is_import = frame and frame.f_globals is not globals()
+    return frame.f_code.co_filename if frame and is_import else None
+
+
+def is_library(path: str) -> bool:
+    return "-packages/" in path or path.startswith((os.path.dirname(os.__file__), "<"))
+
+
+class Sources:
+    """Records what a tool has read, because its variables may hold a copy that a new process would read again."""
+
+    def __init__(self, folder: str, grants: list[str]) -> None:
+        self.folder = folder
+        self.versions: dict[str, object] = {}
+        self.is_loading = True
+        self.is_untracked = False
+        # Native libraries and existence checks raise no audit event, but the sandbox limits them to these paths.
+        for grant in grants:
+            paths = list(itertools.islice(walk(grant), GRANTED_FILES_MAX + 1))
+            self.track(paths if len(paths) <= GRANTED_FILES_MAX else [grant])
+        events = FILE_EVENTS | EXTERNAL_EVENTS
+
+        def audit(event: str, arguments: tuple[Any, ...]) -> None:
+            if event in events:
+                self.record(event, arguments)
+
+        sys.addaudithook(audit)
+
+    def track(self, paths: list[str]) -> None:
+        for path in map(os.path.abspath, paths):
+            self.versions.setdefault(path, file_version(path))
+
+    def record(self, event: str, arguments: tuple[Any, ...]) -> None:
+        importer = importing_file()
+        if importer and is_library(importer) and not importer.startswith(self.folder):
+            return
+        if event in EXTERNAL_EVENTS:
+            self.is_untracked |= self.is_loading or importer is not None
+        elif isinstance(arguments[0], (str, bytes, os.PathLike)):
+            path = os.fsdecode(arguments[0])
+            if event == "sqlite3.connect" and path.startswith("file:"):
+                from urllib.parse import unquote, urlsplit
+
+                path = unquote(urlsplit(path).path)
+            self.track([path, f"{path}-wal"] if event == "sqlite3.connect" else [path])
+
+    def may_have_changed(self) -> bool:
+        if self.is_untracked or len(self.versions) > TRACKED_FILES_MAX:
+            return True
+        known = list(self.versions.items())
+        return any(file_version(path) != version for path, version in known)
 
 
 def serve(
-    function: Callable[..., Any], requests: Iterable[bytes], output: TextIO, folder: str
+    function: Callable[..., Any],
+    requests: Iterable[bytes],
+    output: TextIO,
+    sources: Sources,
 ) -> None:
     """Takes calls until one leaves something behind that could change the next one's result."""
     start = os.getcwd()
     scratch = os.environ["TMPDIR"]
     files = list_files(scratch)
-    for line in requests:
+    for number, line in enumerate(requests):
+        # A call that is not acknowledged goes to a new process.
+        if number and sources.may_have_changed():
+            return
         print(file=output, flush=True)
         span, arguments = json.loads(line)
         if span:
@@ -189,7 +271,7 @@ def serve(
         prefix = "" if isinstance(result, str) else "="
         sys.stdout.flush()
         print(prefix + to_json(result), file=output, flush=True)
-        if holds_iterator(folder) or list_files(scratch) != files:
+        if holds_iterator(sources.folder) or list_files(scratch) != files:
             return
         os.chdir(start)
 
@@ -229,8 +311,8 @@ def main() -> int:
     os.dup2(2, 1)
     sys.path.pop(0)
     sys.path.extend(os.path.abspath(path) for path in ["programs", "."])
-    folder = os.getcwd()
     serves = os.environ.pop("ANTHILL_SERVE_CALLS", None)
+    sources = Sources(os.getcwd(), json.loads(serves)) if serves else None
     # Nor can the function read the requests.
     requests = os.fdopen(os.dup(0), "rb")
     empty, other_end = os.pipe()
@@ -239,8 +321,9 @@ def main() -> int:
     function = None
     try:
         function = load("tools" if kind == "tool" else "programs", name)
-        if serves:
-            serve(function, requests, output, folder)
+        if sources:
+            sources.is_loading = False
+            serve(function, requests, output, sources)
             return 0
         code, text = (tool if kind == "tool" else check)(function, json.load(requests))
     except (Exception, SystemExit) as error:

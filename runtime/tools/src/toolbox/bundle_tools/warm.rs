@@ -21,7 +21,8 @@ use super::{RESULT_BYTES_MAX, programs, result_too_long};
 /// The script that calls a bundle's Python functions.
 const WRAPPER_SCRIPT: &str = "programs/_anthill.py";
 
-/// The environment variable that makes the script serve calls until its input ends.
+/// The environment variable that makes the script serve calls until its input ends. It lists the paths that the script
+/// watches for changes.
 const SERVE_VARIABLE: &str = "ANTHILL_SERVE_CALLS";
 
 /// Maximum number of idle processes on a node. Beyond it, the one that has been idle longest is stopped.
@@ -101,7 +102,7 @@ impl WarmTools {
             let mut process = if let Some(process) = idle.take() {
                 process
             } else {
-                let variables = vec![(SERVE_VARIABLE.into(), "1".to_owned())];
+                let variables = vec![(SERVE_VARIABLE.into(), json!(program.may.read).to_string())];
                 let starting = programs::start(host, program, context, variables);
                 starting.await.map_err(ToolOutput::not_begun)?
             };
