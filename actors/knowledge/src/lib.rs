@@ -560,7 +560,11 @@ impl KnowledgeState {
                 was_stored,
                 reply,
             } => {
-                if !was_stored && self.may_have_lost(&conclusion.receipt) {
+                if was_stored && !self.recent.receipts.contains_key(&conclusion.receipt.receipt_id) {
+                    let detail = "the receipt was deleted with its job".to_owned();
+                    return drop(reply.send(Err(KnowledgeError::Refused { detail })));
+                }
+                if self.may_have_lost(&conclusion.receipt) {
                     self.adopt_receipt(&conclusion.receipt);
                 }
                 match self.conclude(*conclusion, None) {

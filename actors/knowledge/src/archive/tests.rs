@@ -408,3 +408,24 @@ async fn facts_from_before_the_cluster_are_uploaded_and_announced() {
         assert_eq!(empty(4, &archive).await.facts().await, facts);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_late_report_does_not_restore_a_deleted_receipt() {
+    let archive = Arc::default();
+    let receipt = empty(1, &archive)
+        .await
+        .handle
+        .recall(ask(1))
+        .await
+        .expect("a receipt");
+    // This node's store lacks the receipt, as it does after a deletion.
+    let node = empty(2, &archive).await;
+    let late = node.handle.conclude_stored(conclusion(&receipt)).await;
+    assert!(matches!(late, Err(KnowledgeError::Refused { .. })), "{late:?}");
+    assert_eq!(node.runs().await, 0);
+    node.handle
+        .conclude(conclusion(&receipt))
+        .await
+        .expect("a job that has failed over reports");
+    assert_eq!(node.runs().await, 1);
+}
