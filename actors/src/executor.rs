@@ -164,13 +164,12 @@ impl ExecutorHandle {
         let clock = arguments.slots.clock();
         let started = clock.mono();
         let outcome = arguments.toolbox.write(context, call, step).await;
-        let word = match &outcome {
-            WriteOutcome::Done(_) => "ok",
-            WriteOutcome::Unknown(_) => "unknown",
-            _ => "failed",
-        };
         if step == WriteStep::Send {
-            metrics::record_tool_call(label, word, clock.mono().saturating_sub(started));
+            // The agent counts the other outcomes when it records them. It never records this one.
+            if matches!(outcome, WriteOutcome::Unknown(_)) {
+                metrics::record_tool_call(Arc::clone(&label), "unknown");
+            }
+            metrics::record_tool_duration(label, clock.mono().saturating_sub(started));
         }
         outcome
     }
@@ -333,7 +332,7 @@ async fn run_with_timeout(
     outcome.unwrap_or_else(|_| ToolOutput::unknown(format!("tool_timeout: `{tool}` ran for {time_max:?}")))
 }
 
-/// Runs a call and records its outcome and duration in the metrics.
+/// Runs a call and records its duration in the metrics.
 async fn with_metrics(
     clock: &dyn Clock,
     tool: Arc<str>,
@@ -341,12 +340,7 @@ async fn with_metrics(
 ) -> ToolOutput {
     let started = clock.mono();
     let output = running.await;
-    let outcome = match &output {
-        output if output.ok => "ok",
-        output if output.is_unknown => "unknown",
-        _ => "failed",
-    };
-    metrics::record_tool_call(tool, outcome, clock.mono().saturating_sub(started));
+    metrics::record_tool_duration(tool, clock.mono().saturating_sub(started));
     output
 }
 

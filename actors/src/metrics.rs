@@ -174,9 +174,11 @@ pub fn record_refused_action(tenant: &TenantId, by: &'static str) {
     counter!(REFUSED_ACTIONS_TOTAL, "tenant" => tenant, "by" => by).increment(1);
 }
 
-/// Records a tool call's outcome and duration.
-pub(crate) fn record_tool_call(tool: Arc<str>, outcome: &'static str, time: Duration) {
-    counter!(TOOL_CALLS_TOTAL, "tool" => Arc::clone(&tool), "outcome" => outcome).increment(1);
+pub(crate) fn record_tool_call(tool: Arc<str>, outcome: &'static str) {
+    counter!(TOOL_CALLS_TOTAL, "tool" => tool, "outcome" => outcome).increment(1);
+}
+
+pub(crate) fn record_tool_duration(tool: Arc<str>, time: Duration) {
     histogram!(TOOL_CALL_SECONDS, "tool" => tool).record(time);
 }
 

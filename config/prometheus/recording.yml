@@ -29,9 +29,17 @@ groups:
       - record: anthill:dollars_per_hour
         expr: sum by (tenant) (increase(anthill_supervisors_spent_dollars_total[1h]))
 
+      # Without the calls of the model endpoint, which are not jobs. A node of an older version has no series for them.
+      - record: anthill:job_dollars_per_hour
+        expr: >-
+          sum by (tenant) (
+            anthill:dollars_per_hour
+            or -increase(anthill_supervisors_endpoint_dollars_total[1h])
+          )
+
       # The cost per success includes the cost of failed jobs.
       - record: anthill:dollars_per_success
-        expr: anthill:dollars_per_hour / (sum by (tenant) (anthill:runs_per_hour{status="succeeded"}) > 0)
+        expr: anthill:job_dollars_per_hour / (sum by (tenant) (anthill:runs_per_hour{status="succeeded"}) > 0)
 
       # Agents that finished with input that had been superseded.
       - record: anthill:superseded_results_per_hour

@@ -31,6 +31,9 @@ pub use filter::hides_turns;
 /// The prefix of a message from a trigger or another agent.
 pub(crate) const FORWARDED_PREFIX: &str = "[From the ";
 
+/// The built-in bundle of the jobs that summarize a conversation's older turns.
+pub const SUMMARY_BUNDLE: &str = "anthill-summary";
+
 const MAILBOX_MAX: usize = 32;
 /// Maximum length of a chain of messages between agents.
 const HOPS_MAX: u32 = 8;

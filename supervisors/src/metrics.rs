@@ -15,6 +15,8 @@ use anthill_contracts::ports::tool::EffectClass;
 use anthill_scheduling::periods::Period;
 use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
 
+pub mod workloads;
+
 /// Finished job runs, by `tenant` and `status`.
 pub const JOB_RUNS: &str = "anthill_supervisors_job_runs_total";
 /// Agents that are not restarted because their input crashes them, by `strategy` and `kind`.
@@ -126,6 +128,7 @@ pub fn describe() {
     describe_jobs();
     describe_tenants();
     describe_calls();
+    workloads::describe();
     describe_counter!(
         QUARANTINES,
         "Agents that are not restarted, by `strategy` and `kind`. Moves when a task fails because its input \
@@ -153,7 +156,7 @@ pub fn describe() {
 fn describe_jobs() {
     describe_counter!(
         JOB_RUNS,
-        "Finished job runs, by `tenant` and `status`. Moves when a job succeeds, fails, pauses or is cancelled."
+        "Finished job runs, without child jobs and calls of the model endpoint, by `tenant` and `status`. Moves when a job succeeds, fails, pauses or is cancelled."
     );
     describe_counter!(
         PLANNED_PAUSES,
@@ -327,6 +330,7 @@ pub fn init_tenant(tenant: &Arc<str>) {
     counter!(UNCLEAN_JOBS, "tenant" => Arc::clone(tenant)).increment(0);
     drop(histogram!(JOB_RUN_SECONDS, "tenant" => Arc::clone(tenant)));
     gauge!(SPENT_DOLLARS, "tenant" => Arc::clone(tenant)).increment(0.0);
+    workloads::init_tenant(tenant);
     anthill_actors::metrics::init_tenant(tenant);
 }
 

@@ -2,6 +2,7 @@
 //! diagnose them.
 
 mod alerts;
+mod books;
 mod diff;
 pub(crate) mod metrics;
 mod panels;

@@ -524,6 +524,7 @@ impl AgentState {
             }
             StepExchange::Tool(call, call_id, output) => {
                 self.arguments.behavior.observe(call, output);
+                self.count_tool_call(call, output);
                 let kind = StepKind::Tool {
                     call_id: *call_id,
                     tool: call.tool.clone(),

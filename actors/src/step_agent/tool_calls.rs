@@ -17,6 +17,7 @@ use anthill_contracts::job::protocol::StepEffect;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::wait::{DELEGATE, is_lead_tool};
 use anthill_contracts::job::web::WEB_TOOLS;
+use anthill_contracts::labels;
 use anthill_contracts::ports::mcp::{ANSWER_PREFIX, has_answers};
 use anthill_contracts::ports::tool::{ToolCall, ToolContext, ToolOutput, ToolRun, WriteOutcome};
 use anthill_otp::mailbox::Envelope;
@@ -33,6 +34,7 @@ use crate::agent::{AgentEvent, AgentFailure, AgentKey, AgentReport};
 use crate::dispatch::{CallIntent, CallOrder, DeclaredStep, edit_note};
 use crate::gate::CallOrigin;
 use crate::lead_tools::delegation_needs;
+use crate::program_loop::PROGRAM_STEP_PREFIX;
 use crate::prompts::v1;
 use crate::{claims, metrics};
 
@@ -204,6 +206,26 @@ impl AgentState {
             needs_whole: matches!(self.stage, AgentStage::Program(_)) && !arguments.behavior.is_relay(),
             span: Some(self.trace().step(step_id)),
         }
+    }
+
+    /// Counts a call, whether the executor, the lead or the agent's own program has answered it.
+    pub(super) fn count_tool_call(&self, call: &ToolCall, output: &ToolOutput) {
+        // A relayed call is counted by the child job that made it.
+        if call.tool == POST_ARTIFACT || self.arguments.behavior.is_relay() {
+            return;
+        }
+        // A model can invent any name, and such a call fails.
+        let tool = if output.ok || call.call.starts_with(PROGRAM_STEP_PREFIX) {
+            labels::TOOLS.of_tenant(&self.arguments.origin.tenant, &call.tool)
+        } else {
+            labels::TOOLS.existing(&call.tool)
+        };
+        let outcome = match output {
+            ToolOutput { ok: true, .. } => "ok",
+            ToolOutput { is_unknown: true, .. } => "unknown",
+            _ => "failed",
+        };
+        metrics::record_tool_call(tool, outcome);
     }
 
     /// Returns the agent's reason for its current call.

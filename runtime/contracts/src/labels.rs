@@ -46,6 +46,14 @@ impl Labels {
         self.label(name, Some(tenant))
     }
 
+    /// Returns the label that a name already has, without adding it.
+    pub fn existing(&self, name: &str) -> Arc<str> {
+        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        known
+            .get_key_value(name)
+            .map_or_else(|| OTHER.into(), |(label, _)| Arc::clone(label))
+    }
+
     fn label(&self, name: &str, tenant: Option<&TenantId>) -> Arc<str> {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((label, _)) = known.get_key_value(name) {

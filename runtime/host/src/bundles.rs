@@ -56,7 +56,7 @@ const CALL_FILES: [(&str, &str); 3] = [
 ];
 
 /// The name of the built-in bundle that summarizes conversations.
-pub(crate) const SUMMARY: &str = "anthill-summary";
+pub(crate) const SUMMARY: &str = anthill_supervisors::conversation::SUMMARY_BUNDLE;
 
 const SUMMARY_FILES: [(&str, &str); 3] = [
     (MANIFEST, include_str!("../shipped/summary/bundle.toml")),

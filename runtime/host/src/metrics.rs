@@ -6,6 +6,7 @@ use std::panic::PanicHookInfo;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::conversations::ConversationEvent;
 use anthill_contracts::ports::rollouts::RolloutState;
 use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
@@ -233,13 +234,14 @@ pub fn record_webhook(outcome: &'static str) {
 }
 
 /// Counts an accepted conversation message or a reply. Other events are ignored.
-pub(crate) fn record_conversation_event(event: &ConversationEvent) {
+pub(crate) fn record_conversation_event(tenant: &TenantId, event: &ConversationEvent) {
     let outcome = match event {
         ConversationEvent::Message { .. } => "accepted",
         ConversationEvent::Reply { end, .. } => end.status.as_str(),
         _ => return,
     };
     counter!(MESSAGES, "outcome" => outcome).increment(1);
+    anthill_supervisors::metrics::workloads::record_message(tenant, outcome);
 }
 
 /// Counts a schedule occurrence or an incoming webhook.

@@ -743,15 +743,12 @@ impl LeadShell {
             self.arguments.services.ports.knowledge.release(job.job_id);
         }
         let services = &self.arguments.services;
-        if let Some(spec) = job
-            .spec
-            .as_ref()
-            .filter(|_| !job.job_id.is_shadow() && !job.job_id.is_child())
-        {
+        let end = JobEnd::from_state(job);
+        if let Some(spec) = &job.spec {
             let took = services.outages.uptime().saturating_sub(self.started_at);
-            metrics::job_ended(&spec.tenant, job.status, job.reason, took);
+            frame_metrics::count_run(job.job_id, spec, &end, took);
         }
-        self.arguments.job_progress.mark_ended(JobEnd::from_state(job));
+        self.arguments.job_progress.mark_ended(end);
         self.has_ended = true;
         self.myself.stop(None);
     }

@@ -124,8 +124,36 @@ anthill_actors_knowledge_gossip_entries_total
 anthill_actors_knowledge_replica_lag_seconds
 ";
 
+const BOOKS_TEST: &str = "tests/it/observability/books.rs::panels_agree_with_the_models_own_books";
+
 /// What no such workload moves, with the reason, and with the test that does.
-const UNMOVED: [(&str, &str, &str); 39] = [
+const UNMOVED: [(&str, &str, &str); 45] = [
+    (
+        "anthill_supervisors_tasks_total",
+        "a team and a table",
+        BOOKS_TEST,
+    ),
+    (
+        "anthill_supervisors_scored_tasks_total",
+        "a checked table",
+        BOOKS_TEST,
+    ),
+    ("anthill_supervisors_messages_total", "a conversation", BOOKS_TEST),
+    (
+        "anthill_supervisors_endpoint_calls_total",
+        "a client of the endpoint",
+        BOOKS_TEST,
+    ),
+    (
+        "anthill_supervisors_endpoint_dollars_total",
+        "a client of the endpoint",
+        BOOKS_TEST,
+    ),
+    (
+        "anthill_supervisors_response_seconds",
+        "a conversation",
+        BOOKS_TEST,
+    ),
     (
         "anthill_supervisors_unclean_jobs_total",
         "a failure within a job",

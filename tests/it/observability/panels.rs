@@ -8,6 +8,7 @@
 
 mod dashboard;
 mod table;
+mod workloads;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -83,7 +84,7 @@ fn page(prometheus: &Prometheus, dashboards: &[Dashboard]) -> String {
 }
 
 /// The series that Prometheus records, each with its expression; one may name those before it.
-fn recorded(prometheus: &Prometheus) -> Vec<(String, String)> {
+pub(super) fn recorded(prometheus: &Prometheus) -> Vec<(String, String)> {
     let told = prometheus.ask("/api/v1/rules", &[("type", "record")]);
     let groups = told["groups"].as_array().expect("a list").iter();
     let rules = groups.flat_map(|group| group["rules"].as_array().expect("a list"));
@@ -159,14 +160,17 @@ pub(super) fn watch(daemons: &Watched) -> Option<Prometheus> {
 /// Demands that the panels show the work of daemons without a database, and would miss each of their metrics.
 #[track_caller]
 pub(super) fn demand_filled(prometheus: &Prometheus) {
-    let [dashboards @ .., _] = table::dashboards();
+    let [dashboards @ .., _, _] = table::dashboards();
     for values in choices() {
         assert!(
             !prometheus.query(&values).is_empty(),
             "nothing to choose: {values}"
         );
     }
-    let metrics = metric_names().into_iter().filter(|metric| !is_of_cluster(metric));
+    let others = [table::cluster(), workloads::dashboard()];
+    let metrics = metric_names()
+        .into_iter()
+        .filter(|metric| !others.iter().any(|other| shows(other, metric)));
     assert_eq!(
         demand_shown(prometheus, &dashboards, metrics),
         UNCHARTED.map(|(metric, _)| metric),
@@ -177,13 +181,26 @@ pub(super) fn demand_filled(prometheus: &Prometheus) {
 /// The same for the dashboard of a cluster.
 #[track_caller]
 pub(super) fn demand_cluster_filled(prometheus: &Prometheus) {
-    let metrics = metric_names().into_iter().filter(|metric| is_of_cluster(metric));
-    assert_eq!(demand_shown(prometheus, &[table::cluster()], metrics), [""; 0]);
+    demand_all_shown(prometheus, table::cluster());
 }
 
-/// Whether the dashboard of a cluster shows a metric.
-fn is_of_cluster(metric: &str) -> bool {
-    let dashboard = table::cluster();
+/// The same for the dashboard of workloads.
+#[track_caller]
+pub(super) fn demand_workloads_filled(prometheus: &Prometheus) {
+    demand_all_shown(prometheus, workloads::dashboard());
+}
+
+#[track_caller]
+fn demand_all_shown(prometheus: &Prometheus, dashboard: Dashboard) {
+    let mut metrics = metric_names();
+    metrics.retain(|metric| shows(&dashboard, metric));
+    assert_eq!(
+        demand_shown(prometheus, &[dashboard], metrics.into_iter()),
+        [""; 0]
+    );
+}
+
+fn shows(dashboard: &Dashboard, metric: &str) -> bool {
     let metric = BTreeSet::from([metric]);
     let mut series = dashboard.panels().flat_map(|panel| &panel.series);
     series.any(|series| without(&series.filled(), &metric).is_some())

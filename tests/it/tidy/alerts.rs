@@ -63,7 +63,7 @@ fn rules(text: &str) -> Vec<(&str, &str)> {
 /// All series of ours: what programs record, and what Prometheus makes of it.
 fn series() -> BTreeSet<String> {
     let sources = rust_sources();
-    let sources = sources.iter().filter(|source| source.stem() == "metrics");
+    let sources = sources.iter().filter(|source| source.names_metrics());
     let text = read("recording.yml");
     let recorded = text.lines().filter_map(|line| line.split_once("- record: "));
     let recorded = recorded.map(|(_, name)| name.to_owned());

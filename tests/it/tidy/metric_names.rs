@@ -23,6 +23,13 @@ const RECORDERS: [&str; 6] = [
 /// How the names begin that Prometheus gives.
 const STANDARD: &str = "process_";
 
+impl Source {
+    /// Whether it is a `metrics.rs`, or one of its modules.
+    pub(super) fn names_metrics(&self) -> bool {
+        self.stem() == "metrics" || self.path.contains("/src/metrics/") && self.stem() != "tests"
+    }
+}
+
 /// A constant that names a metric.
 pub(super) struct Metric {
     constant: String,
@@ -166,7 +173,7 @@ fn flaws(source: &Source) -> Vec<Flaw> {
         }
     }
     described.retain(|(recorder, _)| recorder.starts_with("describe"));
-    if source.stem() == "metrics" {
+    if source.names_metrics() {
         for metric in metrics(source) {
             let problems = [
                 misnamed(&metric.name, crate_word(&source.path)),

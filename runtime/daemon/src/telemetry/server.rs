@@ -24,6 +24,7 @@ use anthill_api::metrics::MetricsRenderer;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_supervisors::metrics::SPENT_DOLLARS;
+use anthill_supervisors::metrics::workloads::ENDPOINT_DOLLARS;
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{ALLOW, CONTENT_TYPE, HOST, HeaderValue};
@@ -254,13 +255,15 @@ fn render_metrics(metrics: &PrometheusHandle, vitals: &Vitals) -> String {
     // The exporter supports only integer counters. Fractional ones are recorded as gauges, and relabelled as counters
     // here.
     let recorded = metrics.render() + &super::peers::render_current();
-    [SPENT_DOLLARS, CPU_SECONDS].iter().fold(recorded, |page, name| {
-        page.replacen(
-            &format!("# TYPE {name} gauge\n"),
-            &format!("# TYPE {name} counter\n"),
-            1,
-        )
-    })
+    [SPENT_DOLLARS, ENDPOINT_DOLLARS, CPU_SECONDS]
+        .iter()
+        .fold(recorded, |page, name| {
+            page.replacen(
+                &format!("# TYPE {name} gauge\n"),
+                &format!("# TYPE {name} counter\n"),
+                1,
+            )
+        })
 }
 
 /// Whether a `Host` header is an IP address or `localhost`, with or without a port. Any other name could belong to

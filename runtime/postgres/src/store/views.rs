@@ -326,7 +326,7 @@ impl ReadModels for PgStore {
     fn open_jobs(&self) -> StoreFuture<'_, OpenJobs> {
         let sql =
             "SELECT json_build_array(json_build_array(tenant, reason), count(*))::text FROM anthill.journals
-                   WHERE status IN ('running', 'paused') AND substr(job_id, 7, 4) <> 'chld' GROUP BY tenant, reason";
+                   WHERE status IN ('running', 'paused') AND substr(job_id, 7, 4) NOT IN ('chld', 'call') GROUP BY tenant, reason";
         Box::pin(async move {
             Ok(self
                 .read(FreshnessScope::Orphans, sql, &[])

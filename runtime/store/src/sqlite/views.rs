@@ -496,11 +496,12 @@ pub(crate) fn tenant_costs(row: &rusqlite::Row<'_>) -> rusqlite::Result<(TenantI
     Ok((tenant, parse_json_column(row, 1)?))
 }
 
-/// Counts the unfinished jobs, other than child jobs. The query specifies its index, because `SQLite` would otherwise look
+/// Counts the unfinished jobs, other than child jobs and endpoint calls. The query specifies its index, because `SQLite` would otherwise look
 /// up each job's row.
 pub(crate) fn open_jobs(conn: &Connection) -> rusqlite::Result<OpenJobs> {
     let sql = "SELECT tenant, reason, count(*) FROM jobs INDEXED BY open_jobs
-               WHERE status IN ('running', 'paused') AND substr(job_id, 7, 4) <> CAST('chld' AS BLOB) GROUP BY tenant, reason";
+               WHERE status IN ('running', 'paused') AND substr(job_id, 7, 4) NOT IN (CAST('chld' AS BLOB), CAST('call' AS BLOB))
+               GROUP BY tenant, reason";
     let mut statement = conn.prepare_cached(sql)?;
     let rows = statement.query_map([], |row| {
         let tenant = TenantId::try_from(row.get::<_, String>(0)?);

@@ -5,14 +5,17 @@
 //! lead replays is counted only once.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use anthill_bundle::roles::Roles;
 use anthill_contracts::id::{JobId, TaskId, TenantId};
 use anthill_contracts::job::artifact::Review;
 use anthill_contracts::job::budget::Amount;
+use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::failures::{FailureSummary, is_clean};
+use anthill_contracts::job::rows::ROWS_NODE;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::{JobState, TaskState};
 use anthill_contracts::job::task::ReasonCode;
@@ -22,8 +25,10 @@ use anthill_otp::child_spec::{ChildKind, Strategy};
 use anthill_otp::metrics as otp_metrics;
 use tracing::warn;
 
+use crate::conversation::SUMMARY_BUNDLE;
 use crate::lead::machine::{Lead, tier_outcome};
-use crate::metrics;
+use crate::metrics::{self, workloads};
+use crate::watch::JobEnd;
 
 /// Initializes to zero every metric that a run may update. Its tenant, bundle and models may be new to this process.
 pub(crate) fn init_metrics(spec: &JobSpec, roles: &Roles, tools: &[ToolSpec]) {
@@ -49,7 +54,7 @@ pub(super) fn count_frame(job: &JobState, events: &[JobEvent]) {
     }
     for event in events {
         count_call(job, event);
-        count_subtask(job, event);
+        count_task(job, &spec.tenant, event);
         if matches!(event, JobEvent::JobSucceeded { .. })
             && !job.job_id.is_child()
             && !job.job_id.is_shadow()
@@ -58,7 +63,7 @@ pub(super) fn count_frame(job: &JobState, events: &[JobEvent]) {
             metrics::record_unclean_job(&spec.tenant);
         }
     }
-    count_spending(&spec.tenant, events);
+    count_spending(job.job_id, &spec.tenant, events);
     let results = superseded_results(job, events);
     if results > 0 {
         metrics::record_superseded(&spec.tenant, results);
@@ -92,7 +97,7 @@ pub(super) fn blackboard_restarted(job_id: JobId, cause: &str) {
 }
 
 /// Counts the cost of a frame's steps.
-pub(crate) fn count_spending(tenant: &TenantId, events: &[JobEvent]) {
+pub(crate) fn count_spending(job_id: JobId, tenant: &TenantId, events: &[JobEvent]) {
     let costs = events.iter().filter_map(|event| match event {
         JobEvent::StepRecorded { step, .. } => Some(step.cost),
         JobEvent::StepLost { cost, .. } => Some(*cost),
@@ -101,10 +106,26 @@ pub(crate) fn count_spending(tenant: &TenantId, events: &[JobEvent]) {
     let cost = costs.fold(Amount::ZERO, Amount::plus);
     if cost.usd_micro > 0 {
         metrics::record_spending(tenant, &cost);
+        if job_id.is_call() {
+            workloads::record_endpoint_spending(tenant, &cost);
+        }
     }
 }
 
-fn count_subtask(job: &JobState, event: &JobEvent) {
+/// Counts the end of a run. Child jobs and shadows belong to another job, and a call of the model endpoint is not a job.
+pub(crate) fn count_run(job_id: JobId, spec: &JobSpec, end: &JobEnd, took: Duration) {
+    if job_id.is_call() {
+        workloads::endpoint_call_ended(&spec.tenant, end.status, took);
+    } else if !job_id.is_shadow() && !job_id.is_child() {
+        metrics::job_ended(&spec.tenant, end.status, end.reason, took);
+        let is_summary = matches!(&spec.bundle, Some(BundleRef::Kept { name, .. }) if name == SUMMARY_BUNDLE);
+        if spec.conversation.is_some() && !is_summary {
+            workloads::turn_run_ended(&spec.tenant, took);
+        }
+    }
+}
+
+fn count_task(job: &JobState, tenant: &TenantId, event: &JobEvent) {
     let (task_id, name) = match event {
         JobEvent::TaskStarted { task_id, .. } => (task_id, "started"),
         JobEvent::TaskRetried { task_id, .. } => (task_id, "restarted"),
@@ -112,11 +133,34 @@ fn count_subtask(job: &JobState, event: &JobEvent) {
         JobEvent::TaskFailed { task_id, .. } => (task_id, "failed"),
         _ => return,
     };
-    if job
-        .node_of(*task_id)
-        .is_some_and(|(_, node)| node.parent().is_some() && !node.is_relay())
-    {
+    let Some((_, node)) = job.node_of(*task_id).filter(|(_, node)| !node.is_relay()) else {
+        return;
+    };
+    if node.parent().is_some() {
         metrics::record_subtask(name);
+    }
+    if job.job_id.is_call() || job.job_id.is_shadow() {
+        return;
+    }
+    // A table's batches count their own rows. The parent of any other child job counts its first task, but does not see its restarts.
+    let kind = match job.table() {
+        _ if node.parent().is_some() => Some("subtask"),
+        Some(_) => (node.id == ROWS_NODE && !job.has_batches()).then_some("row"),
+        None if job.job_id.is_child() => (name == "restarted").then_some("subtask"),
+        None => Some("task"),
+    };
+    if let Some(kind) = kind {
+        workloads::record_task(tenant, kind, name);
+    }
+    let is_new_work = matches!(
+        event,
+        JobEvent::TaskSucceeded { reused: None, .. } | JobEvent::TaskFailed { .. }
+    );
+    if let Some(score) = job.tasks.get(task_id).and_then(|task| task.score)
+        && is_new_work
+        && !job.children.of.contains_key(task_id)
+    {
+        workloads::record_score(tenant, score);
     }
 }
 

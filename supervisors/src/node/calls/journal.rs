@@ -57,7 +57,7 @@ impl CallJournal for PlainCallJournal {
 
     fn flush(&mut self) -> BoxFuture<'_, Result<(), UserError>> {
         Box::pin(async {
-            frame_metrics::count_spending(&self.spec.tenant, &self.events);
+            frame_metrics::count_spending(self.job_id, &self.spec.tenant, &self.events);
             self.seq += 1;
             let append = Append {
                 job_id: self.job_id,
@@ -198,7 +198,7 @@ impl PlainCallJournal {
         let flushed = self.flush().await;
         match &flushed {
             Ok(()) => {
-                metrics::job_ended(&self.spec.tenant, end.status, end.reason, took);
+                frame_metrics::count_run(self.job_id, &self.spec, &end, took);
                 self.progress.mark_ended(end);
             }
             Err(problem) => self.progress.mark_ended(JobEnd::from_error(problem.clone())),

@@ -8,9 +8,10 @@ use super::dashboard::Unit::{
     Bytes, BytesPerSecond, Count, Difference, Dollars, PerMinute, PerSecond, Seconds, Share,
 };
 use super::dashboard::{Dashboard, Panel};
+use super::workloads;
 
 /// All of them; the first one is where to begin.
-pub(super) fn dashboards() -> [Dashboard; 7] {
+pub(super) fn dashboards() -> [Dashboard; 8] {
     [
         Dashboard {
             name: "fleet",
@@ -59,6 +60,7 @@ pub(super) fn dashboards() -> [Dashboard; 7] {
             about: "Connectivity and knowledge replication between nodes.",
             rows: vec![("Links", links()), ("Gossip", exchange())],
         },
+        workloads::dashboard(),
         cluster(),
     ]
 }
@@ -100,7 +102,7 @@ fn figures() -> Vec<Panel> {
             .about("Includes failed jobs. `anthill job diff` compares an expensive run with a cheap one.")
             .shows(
                 "per job",
-                "sum(anthill:dollars_per_hour{tenant}) \
+                "sum(anthill:job_dollars_per_hour{tenant}) \
                  / (sum(anthill:runs_per_hour{tenant,status=\"succeeded\"}) > 0)",
             )
             .moves(),

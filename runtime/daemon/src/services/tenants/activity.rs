@@ -51,7 +51,7 @@ pub(super) fn local_activity(jobs: &JobService, turns: &SlotScheduler) -> Activi
     for job in jobs
         .running_jobs()
         .into_iter()
-        .filter(|job| !job.job_id.is_child())
+        .filter(|job| !job.job_id.is_child() && !job.job_id.is_call())
     {
         all.entry(job.tenant).or_default().running += u64::from(!job.is_waiting);
     }

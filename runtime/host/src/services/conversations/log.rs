@@ -421,7 +421,7 @@ impl ConversationLog<'_> {
         if !writing.await? {
             return self.refresh().await.map(|()| None);
         }
-        crate::metrics::record_conversation_event(&record.event);
+        crate::metrics::record_conversation_event(&self.address.tenant, &record.event);
         self.state.apply(at, record.event.clone(), record.attachment);
         self.logs.changes(&self.address).notify_waiters();
         Ok(Some(ConversationEntry {
