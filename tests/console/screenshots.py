@@ -1,4 +1,4 @@
-"""Takes the README's screenshot. With a directory, also one of every page there.
+"""Takes the manual's screenshot. With a directory, also one of every page there.
 
 Usage: python tests/console/screenshots.py [DIRECTORY]
 """
@@ -51,6 +51,9 @@ def populate(daemon: Daemon, receiver: Receiver) -> dict[str, str]:
     daemon.submit(CLERK, name="triage", budget={"tokens_in": 5}, **shared)
     wait_for(lambda: len(daemon.jobs("state=paused")) == 4)
     daemon.api("holds", {"scope": f"job:{refund}", "because": "Under review."})
+    desk = {"name": "desk", "bundle": "desk", "model": "scripted/script"}
+    message = {"text": "My kettle is broken.", "settings": {"job": desk}}
+    daemon.api("conversations/ada/messages", message)
     task = daemon.api(f"jobs/{brief}/steps")["rows"][0]["task_id"]
     lesson = daemon.api("knowledge/signals")["rows"][0]["signal"]
     return {
@@ -60,6 +63,9 @@ def populate(daemon: Daemon, receiver: Receiver) -> dict[str, str]:
         "cancel": "jobs/cancel",
         "job": f"jobs/{brief}",
         "team": f"jobs/{team}",
+        "shared": f"jobs/{team}/artifacts",
+        "answer": f"jobs/{team}/result",
+        "chat": "conversations?key=ada",
         "waiting": f"jobs/{refund}",
         "task": f"jobs/{brief}/tasks/{task}",
         "result": f"jobs/{brief}/result",
@@ -81,7 +87,7 @@ def populate(daemon: Daemon, receiver: Receiver) -> dict[str, str]:
 def capture(daemon: Daemon, pages: dict[str, str], directory: Path | None) -> None:
     with sync_playwright() as playwright:
         page = launch(playwright).new_page(viewport=DESKTOP)
-        sign_in(page, f"{daemon.url}/console/", daemon.admin)
+        sign_in(page, f"{daemon.url}/console/{pages['team']}", daemon.admin)
         page.get_by_text("Live", exact=True).wait_for()
         page.screenshot(path=ROOT / "docs/console.png")
         if not directory:

@@ -32,7 +32,7 @@ def crawl(page, root):
         )
         for link in {link.split("#")[0] for link in links} - seen:
             assert link.startswith(root), link
-            # The timeline's filters multiply.
+            # The task list's filters multiply.
             if "only=" not in link and "node=" not in link:
                 seen.add(link)
                 queue.append(link)

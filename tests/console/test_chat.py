@@ -201,6 +201,9 @@ def test_the_console_sorts_chats_and_links_to_their_approvals(daemon, page, shop
     expect(page.get_by_text("Cost of ended turns")).to_be_visible()
     approval.click()
     expect(page.get_by_role("heading", name="Call of refund")).to_be_visible()
+    expect(page.locator("article .sent .bubble")).to_have_text("Order 7 is broken.")
+    page.locator("article").get_by_role("link", name=keys[0]).click()
+    expect(page.get_by_role("heading", name=keys[0])).to_be_visible()
 
 
 def test_the_console_lists_reads_sends_and_deletes(daemon, page):
@@ -219,7 +222,13 @@ def test_the_console_lists_reads_sends_and_deletes(daemon, page):
     page.get_by_label("Message").fill("Two")
     with page.expect_event("load"):
         page.get_by_role("button", name="Send").click()
-    expect(page.get_by_text("<i>Hello</i>")).to_have_count(2)
+    expect(page.locator(".bubble")).to_have_text(
+        ["One", "<i>Hello</i>", "Two", "<i>Hello</i>"]
+    )
+    sent, reply = (
+        page.locator(f"{side} .bubble").first for side in [".sent", ".reply"]
+    )
+    assert sent.bounding_box()["x"] > reply.bounding_box()["x"] + 200
     page.get_by_text("Delete…").click()
     page.get_by_role("button", name="Delete").click()
     expect(page.get_by_text("No conversations yet")).to_be_visible()

@@ -68,6 +68,7 @@ def test_jobs_are_filtered_by_failures_labels_users_and_days(daemon, page):
     day = datetime.timedelta(days=1)
     sign_in(page, f"{daemon.url}/console/jobs", key)
     names = page.locator("td.main > a")
+    page.get_by_text("More filters").click()
     page.get_by_label("Label").fill("order=7 & 8")
     button(page, "Filter").click()
     expect(names).to_have_text(["broken"])

@@ -58,7 +58,7 @@ def test_submit_watch_cite_and_revoke(daemon, page):
     assert quotes
 
     page.goto(job)
-    page.locator("#timeline").get_by_role("link", name="read · ").first.click()
+    page.locator(".lanes").get_by_role("link", name="read · ").first.click()
     expect(page.locator("#transcript")).to_contain_text("How do ants find short paths?")
     page.goto(f"{daemon.url}/console/knowledge")
     expect(page.locator(".chart .treated circle").first).to_be_visible()
@@ -69,7 +69,7 @@ def test_a_verdict_on_a_task_and_on_its_job(daemon, page):
     daemon.run("run", str(ROOT / "examples/triage/job.toml")).check_returncode()
     job = f"{daemon.url}/console/jobs/{daemon.jobs()[0]['job_id']}"
     sign_in(page, job, daemon.admin)
-    page.locator("#timeline").get_by_role("link", name="rows · ").first.click()
+    page.locator(".lanes").get_by_role("link", name="rows · ").first.click()
     page.wait_for_load_state()
     page.get_by_label("Right answer").fill("stations")
     button(page, "Bad").click()
@@ -214,10 +214,10 @@ def test_failures_restarts_and_diffs_of_a_job(daemon, page):
     wait_for(lambda: daemon.api(f"jobs/{job}")["status"] != "running")
     sign_in(page, f"{daemon.url}/console/jobs/{job}", daemon.admin)
     expect(page.locator("#supervision-tree")).to_contain_text("2 restarts")
-    expect(page.locator("#timeline tbody tr")).to_have_count(2)
+    expect(page.locator("#task-list tbody tr")).to_have_count(2)
     page.get_by_role("link", name="Failed only").click()
-    expect(page.locator("#timeline tbody td.main a")).to_have_text(["crash"])
-    page.locator("#timeline tbody a").click()
+    expect(page.locator("#task-list tbody td.main a")).to_have_text(["crash"])
+    page.locator("#task-list tbody a").click()
     expect(page.locator("#restarts li")).to_have_count(2)
     page.get_by_role("link", name="Artifacts").click()
     page.get_by_role("link", name="diff").click()
@@ -424,8 +424,8 @@ def test_a_team_is_drawn_as_a_tree(daemon, page):
     job = daemon.start().jobs()[0]["job_id"]
     sign_in(page, f"{daemon.url}/console/jobs/{job}", daemon.admin)
     leads = page.locator(".tree > li > ul > li:not(.step)")
-    expect(leads.locator("> small")).to_contain_text(["market", "operations"])
-    expect(leads.locator("li > small")).to_contain_text(["researcher"] * 4)
+    expect(leads.locator("> .lane small")).to_contain_text(["market", "operations"])
+    expect(leads.locator("li small")).to_contain_text(["researcher"] * 4)
     expect(page.get_by_role("link", name="child job")).to_have_count(2)
 
 

@@ -21,6 +21,7 @@ use serde_json::Value;
 
 use crate::inspection::Identity;
 use crate::team::TeamMember;
+use crate::timeline::Timeline;
 use crate::transcript::Transcript;
 use crate::tree::JobTaskTree;
 use crate::trend::Trend;
@@ -65,6 +66,7 @@ decode!(
     Plan,
     RevocationImpact,
     SignalDetails,
+    Timeline,
     Transcript,
     JobTaskTree,
     Vec<TeamMember>,

@@ -20,6 +20,7 @@ use crate::extract::{CallerSession, InPath, InQuery};
 use crate::problem::Problem;
 use crate::route::Route;
 use crate::team::TeamMember;
+use crate::timeline::{self, Timeline};
 use crate::transcript::{self, Transcript, TranscriptQuery};
 use crate::tree::{JobTaskTree, TreeQuery};
 use crate::trend::{self, Trend};
@@ -102,6 +103,13 @@ pub(crate) fn routes() -> Vec<Route> {
             team,
         )
         .returns::<Vec<TeamMember>>(),
+        Route::get(
+            "/v1/jobs/{job_id}/timeline",
+            viewer,
+            "List when each step started and ended",
+            timeline,
+        )
+        .returns::<Timeline>(),
         Route::get(
             "/v1/jobs/{job_id}/tasks/{task_id}/transcript",
             viewer,
@@ -193,6 +201,10 @@ async fn team(session: CallerSession, InPath(at): InPath<JobPath>) -> Inspection
             .unwrap_or_else(|| unplanned(task.task_id))
     });
     Ok(Json(TeamMember::load_team(jobs, at.job_id, tasks).await?))
+}
+
+async fn timeline(session: CallerSession, InPath(at): InPath<JobPath>) -> InspectionResponse<Timeline> {
+    Ok(Json(timeline::read(&*session.services.jobs, at.job_id).await?))
 }
 
 async fn transcript(

@@ -41,6 +41,7 @@ pub mod team;
 mod tenant_limits;
 #[cfg(test)]
 mod testing;
+pub mod timeline;
 pub mod transcript;
 pub mod tree;
 pub mod trend;

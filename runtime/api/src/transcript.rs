@@ -14,7 +14,6 @@ use anthill_contracts::job::protocol::without_exception;
 use anthill_contracts::job::request::read_request;
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::knowledge::signal::Arm;
-use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::model::{Message, ModelReply, ModelRequest, StopReason};
 use anthill_contracts::ports::services::JobReads;
 use anthill_contracts::ports::store::{StepRow, TaskRow};
@@ -24,6 +23,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::timeline::{READ_FRAMES, StepSpan, StepTimer};
+
 /// The name of a part whose text is a reference to an attachment.
 pub const ATTACHMENT_PART: &str = "attachment";
 
@@ -32,9 +33,6 @@ const PAGE_STEPS: usize = 50;
 
 /// Number of earlier requests searched for messages that a step repeats, because a task may interleave conversations.
 const CONVERSATIONS_MAX: usize = 64;
-
-/// Number of frames that are in memory at once.
-const READ_FRAMES: usize = 512;
 
 /// Selects a page of a transcript.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
@@ -259,6 +257,7 @@ pub(crate) async fn read(
     for step in steps.into_iter().skip(from).take(PAGE_STEPS) {
         transcript.steps.push(reader.read_step(step).await?);
     }
+    let mut timer = StepTimer::default();
     let mut seq = 1;
     loop {
         let frames = jobs.frames(job_id, seq, READ_FRAMES).await?;
@@ -268,7 +267,9 @@ pub(crate) async fn read(
         seq = last.seq + 1;
         for frame in frames {
             for event in frame.events {
-                transcript.set_step_durations(&event, frame.at);
+                if let Some(span) = timer.apply(&event, frame.at) {
+                    transcript.set_duration(&span);
+                }
                 transcript.apply_event(event);
             }
         }
@@ -276,25 +277,10 @@ pub(crate) async fn read(
 }
 
 impl Transcript {
-    /// If `event` starts a try at one of the steps, sets that step's duration, measured from `at`.
-    fn set_step_durations(&mut self, event: &JobEvent, at: Timestamp) {
-        for TranscriptStep {
-            step, duration_ms, ..
-        } in &mut self.steps
-        {
-            let is_start = match (event, &step.kind) {
-                (JobEvent::BudgetReserved { step_id, .. } | JobEvent::StepAsked { step_id, .. }, _) => {
-                    *step_id == step.step_id
-                }
-                (JobEvent::EffectPrepared { call_id, .. }, StepKind::Tool { call_id: own, .. }) => {
-                    call_id == own
-                }
-
-                _ => false,
-            };
-            if is_start && at <= step.at {
-                *duration_ms = Some(step.at.0 - at.0);
-            }
+    fn set_duration(&mut self, span: &StepSpan) {
+        let mut steps = self.steps.iter_mut();
+        if let Some(entry) = steps.find(|entry| entry.step.step_id == span.step_id) {
+            entry.duration_ms = Some(span.ended_at.0 - span.started_at.0);
         }
     }
 

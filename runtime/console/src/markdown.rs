@@ -4,6 +4,7 @@
 use maud::{Markup, PreEscaped, Render as _, html};
 use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag};
 
+use crate::visit::Visit;
 use crate::widgets::{TEXT_BYTES_MAX, text};
 
 /// Maximum depth of nested elements.
@@ -16,6 +17,13 @@ pub(crate) fn render(source: &str) -> Markup {
         Some(elements) => html! { div.markdown tabindex="0" { (PreEscaped(elements)) } },
         None => text(source),
     }
+}
+
+/// Renders the links that switch a page between rendered Markdown and its source, and lead to `fragment`.
+pub(crate) fn form_switch(visit: &Visit, fragment: &str) -> Markup {
+    html! { nav.chips aria-label="Form of the text" { @for (value, name) in [("", "Rendered"), ("true", "Raw")] {
+        a href={ (visit.link_with_query(&visit.path, &[("raw", value)])) (fragment) } aria-current=[(visit.query.get("raw") == value).then_some("true")] { (name) }
+    } } }
 }
 
 fn render_elements(source: &str) -> Option<String> {

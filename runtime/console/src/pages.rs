@@ -8,9 +8,11 @@ use crate::layout::PageContent;
 use crate::visit::Visit;
 
 mod actors;
+mod artifacts;
 mod benefit;
 mod cards;
 mod chart;
+mod chat;
 mod conversations;
 mod fleet;
 mod graph;
@@ -20,12 +22,14 @@ mod jobs;
 mod knowledge;
 mod outputs;
 mod overview;
+mod requests;
 mod rerun;
 mod rollouts;
 mod rows;
 mod spending;
 mod switches;
 mod task_tree;
+mod time_axis;
 mod transcript;
 mod verdict;
 

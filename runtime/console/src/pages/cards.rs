@@ -24,7 +24,7 @@ fn missing_permission(permission: &str) -> Markup {
 }
 
 /// Renders a call with its exact arguments, and also returns the arguments as text.
-fn render_call(view: &CallView) -> (Markup, String) {
+fn render_call(view: &CallView, request: &Markup) -> (Markup, String) {
     let CallRow {
         tool,
         job_id,
@@ -44,6 +44,7 @@ fn render_call(view: &CallView) -> (Markup, String) {
             @if let Some(role) = role { " · role " (role) } " · tenant " (tenant) " · " (time(view.row.updated_at))
         }
         @if !detail.is_empty() { p { @if let Some(rule) = rule.as_ref().filter(|_| view.row.state == CallState::Waiting) { "Rule " code { (rule) } ": " } (detail) } }
+        (request)
         h4 { "Arguments" }
         // Show the arguments in full, without truncation or scrolling, because the approval covers all of
         // them.
@@ -56,8 +57,8 @@ fn render_call(view: &CallView) -> (Markup, String) {
     (markup, arguments)
 }
 
-pub(super) fn approval(visit: &Visit, view: &CallView) -> Markup {
-    let (Some(approval), (shown, arguments)) = (&view.row.approval, render_call(view)) else {
+pub(super) fn approval(visit: &Visit, view: &CallView, request: &Markup) -> Markup {
+    let (Some(approval), (shown, arguments)) = (&view.row.approval, render_call(view, request)) else {
         return html! {};
     };
     let action = |verb: &str| format!("approvals/{}/{verb}", approval.approval_id);
@@ -98,7 +99,7 @@ pub(super) fn approval(visit: &Visit, view: &CallView) -> Markup {
     }
 }
 
-pub(super) fn effect_in_doubt(visit: &Visit, view: &CallView) -> Markup {
+pub(super) fn effect_in_doubt(visit: &Visit, view: &CallView, request: &Markup) -> Markup {
     let findings = [
         ("done", "It took effect"),
         ("failed", "It had no effect: report a failure to the agent"),
@@ -106,7 +107,7 @@ pub(super) fn effect_in_doubt(visit: &Visit, view: &CallView) -> Markup {
     ];
     html! {
         article.card id={ (view.row.call_id) "-" (view.row.sends) } data-keep {
-            (render_call(view).0)
+            (render_call(view, request).0)
             p { "Check in the target system whether this write happened. Its idempotency key is " code { (view.row.call_id) } "." }
             @if visit.me.approver || visit.has_role(CallerRole::Operator) {
                 (visit.form(&format!("effects/{}/resolve", view.row.call_id), html! {

@@ -6,19 +6,14 @@ use anthill_api::Page;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::ports::calls::CallView;
-use anthill_contracts::ports::conversations::{
-    ConversationEntry, ConversationEvent, ConversationRow, MessageSource,
-};
+use anthill_contracts::ports::conversations::{ConversationEntry, ConversationRow};
 use anthill_contracts::ports::identity::CallerRole;
 use maud::{Markup, html};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
+use super::chat;
 use crate::layout::PageContent;
 use crate::visit::Visit;
-use crate::widgets::{badge, cost, job_link, message, render_loaded, stats, table, tenant_field, text, time};
-
-/// Number of entries in one API response.
-const PAGE_ENTRIES: u64 = 64;
+use crate::widgets::{cost, job_link, render_loaded, table, tenant_field, time};
 
 /// Returns the calls that are waiting for approval, optionally filtered by job.
 async fn waiting_calls(visit: &Visit, job_id: Option<JobId>) -> Result<Vec<CallView>, UserError> {
@@ -72,13 +67,10 @@ pub(super) async fn list(visit: &Visit) -> PageContent {
 }
 
 pub(super) async fn page(visit: &Visit) -> Result<PageContent, UserError> {
-    let path = format!(
-        "conversations/{}",
-        utf8_percent_encode(visit.query.get("key"), NON_ALPHANUMERIC)
-    );
+    let path = chat::api_path(visit.query.get("key"));
     let row: ConversationRow = visit.api.get(&path, &[]).await?;
     let last = visit.query.get("until").parse().unwrap_or(row.seq).min(row.seq);
-    let after = last.saturating_sub(PAGE_ENTRIES);
+    let after = last.saturating_sub(chat::PAGE_ENTRIES);
     let entries: Page<ConversationEntry> = visit
         .api
         .get(&format!("{path}/entries"), &[("after", &after.to_string())])
@@ -90,23 +82,23 @@ pub(super) async fn page(visit: &Visit) -> Result<PageContent, UserError> {
     let action = |verb| visit.link(&format!("{path}/{verb}"), &[]);
     let content = html! {
         h1 { (row.key) }
-        (stats(&[
-            ("User", html! { (row.user.as_deref().unwrap_or("none")) }),
-            ("Unanswered", html! { (row.pending) }),
-            ("Current turn", row.job_id.map_or_else(|| html! { "none" }, job_link)),
-            ("Cost of ended turns", cost(&row.spent)),
-        ]))
-        div #entries {
+        p.totals {
+            @if let Some(user) = &row.user { span { "User " (user) } }
+            @if row.pending > 0 { span { (row.pending) " unanswered" } }
+            @if let Some(job_id) = row.job_id { span { "Current turn: " (job_link(job_id)) } }
+            span { "Cost of ended turns " (cost(&row.spent)) }
+        }
+        div #entries .chat {
             @if after > 0 { p { a.button href=(visit.link_with_query(&visit.path, &[("until", &after.to_string())])) { "Earlier" } } }
-            @for each in entries.rows.iter().filter(|each| each.seq <= last) { (entry(each)) }
+            @for each in entries.rows.iter().filter(|each| each.seq <= last) { (chat::entry(each)) }
             @if last < row.seq { p { a.button href=(visit.link_with_query(&visit.path, &[("until", "")])) { "Latest" } } }
             @if !calls.is_empty() { p.banner #approvals { "This turn waits for: " (approval_links(visit, &row, &calls)) } }
             @for (name, reminder) in &row.reminders { p.muted { "Reminder " code { (name) } ", " (time(reminder.due)) ": " (reminder.text) } }
         }
         @if visit.has_role(CallerRole::Developer) {
-            div #compose .card {
+            div #compose .card.column {
                 (visit.form(&action("messages"), html! {
-                    label { "Message, sent as the user" textarea name="text" rows="3" required {} }
+                    label { "Message, sent as the user" textarea name="text" rows="2" required {} }
                     label { "During a turn" select name="if_busy" { @for choice in ["queue", "steer", "interrupt", "reject"] { option { (choice) } } } }
                     button.primary { "Send" }
                 }))
@@ -125,42 +117,4 @@ pub(super) async fn page(visit: &Visit) -> Result<PageContent, UserError> {
         }
     };
     Ok(PageContent::live(row.key, content))
-}
-
-fn entry(entry: &ConversationEntry) -> Markup {
-    let (title, body) = match &entry.event {
-        ConversationEvent::Message {
-            text: words, from, ..
-        } => {
-            let sender = match from {
-                MessageSource::User => "the user".to_owned(),
-                MessageSource::Reminder(name) => format!("the reminder {name}"),
-                MessageSource::Peer(key) => format!("the agent of {key}"),
-                MessageSource::Trigger(name) => format!("the trigger {name}"),
-            };
-            (format!("Message {} from {sender}", entry.seq), text(words))
-        }
-        ConversationEvent::Reply { to, end } if !end.steered.contains(to) => {
-            let body = html! {
-                @if !end.shown().is_empty() { (text(&end.shown())) }
-                @for call in &end.calls {
-                    details.part { summary { (call.tool) " " (badge(call.state.as_str())) } (text(&format!("{}\n{}", call.arguments, call.result))) }
-                }
-                p { (badge(end.status.as_str())) " " (end.detail) " · " (cost(&end.spent)) @if let Some(job_id) = end.job_id { " · " (job_link(job_id)) } }
-            };
-            (format!("Reply to {to}"), body)
-        }
-        ConversationEvent::Waiting { job_id, detail } => (
-            "Paused".to_owned(),
-            html! { p { (message(detail)) " " @if let Some(job_id) = job_id { (job_link(*job_id)) } } },
-        ),
-        ConversationEvent::Feedback {
-            to, rating, comment, ..
-        } => (
-            format!("Feedback on the reply to {to}: {}", rating.as_str()),
-            comment.as_deref().map(text).unwrap_or_default(),
-        ),
-        _ => return html! {},
-    };
-    html! { article.card id={ "entry-" (entry.seq) } { h3 { (title) " " span.muted { (time(entry.at)) } } (body) } }
 }

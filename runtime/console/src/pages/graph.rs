@@ -65,7 +65,7 @@ pub(super) fn plan(visit: &Visit, plan: &Plan, tree: Option<&JobTaskTree>) -> Ma
                 path d=(format!("M{x1} {y1}{detour}C{0} {y} {0} {y2} {x2} {y2}m-6 -4l6 4l-6 4", x2.saturating_sub(GAP_X / 2))) {}
             }
             @for (node, (x, y)) in plan.iter().zip(&places) {
-                a href={ (visit.link_with_query(&visit.path, &[("node", &node.id), ("from", "")])) "#timeline" } transform={ "translate(" (x) " " (y) ")" } {
+                a href={ (visit.link_with_query(&visit.path, &[("node", &node.id), ("from", "")])) "#task-list" } transform={ "translate(" (x) " " (y) ")" } {
                     (node_box(node, tree.and_then(|tree| tree.nodes.iter().find(|totals| totals.node == node.id))))
                 }
             }

@@ -12,7 +12,7 @@ use anthill_contracts::ports::services::JobView;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
 use maud::{Markup, html};
 
-use super::cards;
+use super::{cards, requests};
 use crate::layout::PageContent;
 use crate::visit::Visit;
 use crate::widgets::{holds_notice, job_link, problem, section};
@@ -99,7 +99,7 @@ async fn call_cards(
     path: &str,
     state: &str,
     job: Option<JobId>,
-    card: fn(&Visit, &CallView) -> Markup,
+    card: fn(&Visit, &CallView, &Markup) -> Markup,
 ) -> Cards {
     let job = job.map(|job_id| job_id.to_string()).unwrap_or_default();
     let limit = CARDS_MAX.to_string();
@@ -108,11 +108,17 @@ async fn call_cards(
         .get::<Page<CallView>>(path, &[("state", state), ("job_id", &job), ("limit", &limit)])
         .await
     {
-        Ok(page) => Cards {
-            shown: page.rows.iter().map(|call| card(visit, call)).collect(),
-            has_more: page.next.is_some(),
-            problem: None,
-        },
+        Ok(page) => {
+            let mut shown = Vec::new();
+            for call in &page.rows {
+                shown.push(card(visit, call, &requests::behind(&visit.api, &call.row).await));
+            }
+            Cards {
+                shown,
+                has_more: page.next.is_some(),
+                problem: None,
+            }
+        }
         Err(problem) => Cards {
             problem: Some(problem),
             ..Cards::default()

@@ -11,7 +11,7 @@ use anthill_text::humanize::count_with_noun;
 use anthill_text::line::shorten;
 use maud::{Markup, html};
 
-use super::{jobs, outputs, overview, transcript, verdict};
+use super::{artifacts, jobs, outputs, overview, transcript, verdict};
 use crate::layout::PageContent;
 use crate::site::url_with_query;
 use crate::visit::Visit;
@@ -40,8 +40,8 @@ pub(super) async fn page(
         ["tasks", task_id] => ("", transcript::content(visit, &job, task_id).await?),
         ["result"] => ("/result", outputs::result(visit, &job).await),
         ["citations", number] => ("/result", outputs::citation(visit, &job, number).await),
-        ["artifacts"] => ("/artifacts", outputs::artifacts(visit, &job).await),
-        ["artifacts", digest] => ("/artifacts", outputs::artifact(visit, &job, digest).await),
+        ["artifacts"] => ("/artifacts", artifacts::list(visit, &job).await),
+        ["artifacts", digest] => ("/artifacts", artifacts::version(visit, &job, digest).await),
         ["compare"] => ("/compare", compare(visit, &job).await),
         _ => return Ok(None),
     };
@@ -62,6 +62,7 @@ pub(super) async fn page(
             " · " (time(job.submitted_at)) @if let Some(parent) = job.parent() { " · child of " (job_link(parent)) }
             @if let Some(submitter) = &job.submitter { " by " (submitter) }
             @if let Some(fork) = job.provenance.as_ref().and_then(|provenance| provenance.fork) { " · fork of " (job_link(fork.parent)) }
+            @if let Some(key) = &job.conversation { " · turn of " a href=(url_with_query("conversations", &[("key", key), ("tenant", job.tenant.as_str())])) { (key) } }
             @if let Some(user) = &job.user { " · for " a href=(url_with_query("jobs", &[("user", user)])) { (user) } }
             @for label in job.labels.iter().map(|(name, value)| format!("{name}={value}")) { " · " a href=(url_with_query("jobs", &[("label", &label)])) { (label) } }
         }

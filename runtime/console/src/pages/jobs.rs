@@ -70,6 +70,9 @@ pub(super) async fn list(visit: &Visit) -> PageContent {
     let page = matching_jobs(visit, query.get("state"), query.get("before"), "50").await;
     let states = JobStatus::ALL.map(|state| (state.as_str(), state.as_str()));
     let is_filtered = query.0.values().any(|value| !value.is_empty());
+    let has_more_filters = ["bundle", "label", "user", "from", "to", "tenant"]
+        .iter()
+        .any(|name| !query.get(name).is_empty());
     let content = html! {
         div.heading {
             h1 { "Jobs" }
@@ -82,15 +85,17 @@ pub(super) async fn list(visit: &Visit) -> PageContent {
         form.filters action="jobs" role="search" {
             label.wide { "Search" input type="search" name="search" value=(query.get("search")) placeholder="Name, goal or id"; }
             (select("State", "state", query.get("state"), [("", "any")].into_iter().chain(states)))
-            label { "Bundle" input name="bundle" value=(query.get("bundle")) placeholder="any" size="12"; }
             (select("Failures", "trouble", query.get("trouble"), [("", "any"), ("true", "with failures"), ("false", "without")]))
-            label { "Label" input name="label" value=(query.get("label")) placeholder="NAME=VALUE" pattern=".+=.*" title="NAME=VALUE" size="12"; }
-            label { "End user" input name="user" value=(query.get("user")) placeholder="any" size="10"; }
-            label { "First day (UTC)" input type="date" name="from" value=(query.get("from")); }
-            label { "Last day (UTC)" input type="date" name="to" value=(query.get("to")); }
-            (tenant_field(visit, "all").await)
             button { "Filter" }
             a.button href=(visit.link("jobs", &[("bundle", CALL_BUNDLE)])) { "Model calls" }
+            details open[has_more_filters] { summary { "More filters" } div.filters {
+                label { "Bundle" input name="bundle" value=(query.get("bundle")) placeholder="any" size="12"; }
+                label { "Label" input name="label" value=(query.get("label")) placeholder="NAME=VALUE" pattern=".+=.*" title="NAME=VALUE" size="12"; }
+                label { "End user" input name="user" value=(query.get("user")) placeholder="any" size="10"; }
+                label { "First day (UTC)" input type="date" name="from" value=(query.get("from")); }
+                label { "Last day (UTC)" input type="date" name="to" value=(query.get("to")); }
+                (tenant_field(visit, "all").await)
+            } }
         }
         div #jobs { (render_loaded(&page, |page| html! {
             (rows(visit, page.rows.iter(), match (&page.next, is_filtered) {
@@ -113,7 +118,7 @@ fn rows<'a>(visit: &Visit, jobs: impl Iterator<Item = &'a JobView>, if_empty: &s
             td.main {
                 a href={ "jobs/" (job.job_id) } { (job.name) } " " (short_id(job.job_id))
                 @if visit.me.tenant.is_none() { " " small.muted { (job.tenant) } }
-                div.muted { (shorten(&job.goal, 110)) }
+                div.muted { @if let Some(key) = &job.conversation { "Chat " (shorten(key, 40)) ": " } (shorten(&job.goal, 110)) }
             }
             td { @if *is_queued { "queued" } @else { (status(job)) } }
             td.number { (count(job.tasks_succeeded)) " / " (count(job.tasks)) }

@@ -44,8 +44,6 @@ pub(super) async fn list(visit: &Visit) -> PageContent {
     let tenant = tenant_field(visit, "default").await;
     let content = html! {
         h1 { "Knowledge" }
-        (render_loaded(&totals, |totals| benefit::report(visit, &totals.benefit)))
-        (render_loaded(&trend, chart::job_costs))
         (section("Lessons", html! {
             @if let Ok(KnowledgeStats { stats: totals, .. }) = &totals {
                 p.muted { (count(totals.signals.get("active").copied().unwrap_or(0))) " of " (count(totals.signals.values().sum())) " are active." }
@@ -57,23 +55,32 @@ pub(super) async fn list(visit: &Visit) -> PageContent {
                 button { "Filter" }
             }
             (render_loaded(&page, |page| html! {
-                (table(&["Lesson", "State", "#Runs", "#Gain in points, 95 % interval"], lessons(visit, &page.rows), "No lesson matches. Jobs add lessons as their work is checked."))
+                @let (own, strategies): (Vec<_>, Vec<_>) = page.rows.iter().partition(|row| row.body.text().is_some());
+                (lessons(visit, &own))
+                @if !strategies.is_empty() { details { summary { "Strategies and guards (" (strategies.len()) "), most of them built in" } (lessons(visit, &strategies)) } }
                 @if let Some(next) = &page.next { a.button href=(visit.link_with_query("knowledge", &[("from", next)])) { "Next" } }
             }))
         }))
+        h2 { "Does learning pay?" }
+        (render_loaded(&totals, |totals| benefit::report(visit, &totals.benefit)))
+        (render_loaded(&trend, chart::job_costs))
     };
     PageContent::live("Knowledge", content)
 }
 
-fn lessons(visit: &Visit, rows: &[SignalRow]) -> Markup {
-    // List text lessons, which users and their agents wrote, before the strategies, most of which are built in.
-    let (lessons, strategies): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.body.text().is_some());
-    html! { @for row in lessons.into_iter().chain(strategies) { tr id=(row.signal) {
+fn lessons(visit: &Visit, rows: &[&SignalRow]) -> Markup {
+    let rows = html! { @for row in rows { tr id=(row.signal) {
         td.main { a href=(visit.link(&format!("knowledge/{}", row.signal), &[])) { (shorten(&signal_text(&row.body), 160)) } div.muted { (row.scope) " · " (row.source) } }
         td { (badge(row.state.as_str())) @if row.pinned { " " (badge("pinned")) } }
         td.number { (format!("{:.0}", row.runs)) }
         td.number { (gain((row.runs > 0.0 || row.gain.mean.abs() > 0.0005).then_some(&row.gain))) }
-    } } }
+    } } };
+    let columns = ["Lesson", "State", "#Runs", "#Gain in points, 95 % interval"];
+    table(
+        &columns,
+        rows,
+        "No lesson matches. Jobs add lessons as their work is checked.",
+    )
 }
 
 async fn signal_history(visit: &Visit, signal: &str) -> Result<SignalHistory, UserError> {

@@ -1,17 +1,15 @@
-//! The outputs of a job: its result, the sources of a brief's citations, and artifacts with their diffs.
+//! The outputs of a job: its result, and the sources of a brief's citations.
 
-use anthill_api::Page;
 use anthill_contracts::job::document::SkippedFile;
 use anthill_contracts::ports::inspection::CitedSource;
-use anthill_contracts::ports::store::{ArtifactRow, JobRow, TaskRow};
+use anthill_contracts::ports::store::JobRow;
 use anthill_text::humanize::{count, count_with_noun};
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::task_tree::task_link;
-use crate::site::url_with_query;
+use crate::markdown;
 use crate::visit::Visit;
-use crate::widgets::{badge, empty, render_loaded, section, short_id, table, text, time};
+use crate::widgets::{empty, render_loaded, section, text};
 
 /// The parts of a brief that are shown.
 #[derive(Deserialize)]
@@ -42,7 +40,7 @@ struct Citation {
     location: Option<String>,
 }
 
-fn download_link(job: &JobRow, digest: &str, name: &str) -> Markup {
+pub(super) fn download_link(job: &JobRow, digest: &str, name: &str) -> Markup {
     html! { p { a.button href={ "jobs/" (job.job_id) "/bodies/" (digest) } download=(name) { "Download" } } }
 }
 
@@ -65,11 +63,20 @@ pub(super) async fn result(visit: &Visit, job: &JobRow) -> Markup {
         html! {
             @match serde_json::from_slice(body) {
                 Ok(parsed) => (brief(job, &parsed)),
-                Err(_) => (text(&serde_json::from_slice::<String>(body).unwrap_or_else(|_| String::from_utf8_lossy(body).into_owned()))),
+                Err(_) => (document(visit, body)),
             }
             (download_link(job, &digest, "result.json"))
         }
     })
+}
+
+/// Renders a result or an artifact as Markdown, or as its source if the query asks for that.
+pub(super) fn document(visit: &Visit, body: &[u8]) -> Markup {
+    let source = serde_json::from_slice(body).unwrap_or_else(|_| String::from_utf8_lossy(body).into_owned());
+    html! {
+        (markdown::form_switch(visit, ""))
+        div.card.prose.document { @if visit.query.get("raw").is_empty() { (markdown::render(&source)) } @else { (text(&source)) } }
+    }
 }
 
 fn brief(job: &JobRow, brief: &Brief) -> Markup {
@@ -106,65 +113,5 @@ pub(super) async fn citation(visit: &Visit, job: &JobRow, number: &str) -> Marku
             pre.whole { "\n" (before) mark #quote { (quote) } (after) }
         }))
         p { a.button href={ "jobs/" (job.job_id) "/result" } { "Back to the result" } }
-    }
-}
-
-pub(super) async fn artifacts(visit: &Visit, job: &JobRow) -> Markup {
-    let page = visit
-        .api
-        .get::<Page<ArtifactRow>>(
-            &format!("jobs/{}/artifacts", job.job_id),
-            &[("from", visit.query.get("from")), ("limit", "100")],
-        )
-        .await;
-    let tasks = visit
-        .api
-        .rows::<TaskRow>(&format!("jobs/{}/tasks", job.job_id))
-        .await
-        .unwrap_or_default();
-    render_loaded(&page, |page| {
-        let rows = html! { @for ArtifactRow { version, reviews, at } in &page.rows {
-            @let path = format!("jobs/{}/artifacts/{}", job.job_id, version.body);
-            @let name = format!("{}, version {}", version.name, version.version);
-            tr {
-                td.main { a href=(url_with_query(&path, &[("name", &name)])) { (version.name) } " " small.muted { (version.model) } }
-                td.text { @match tasks.iter().find(|task| task.task_id == version.change.as_ref().map_or(version.owner, |change| change.by)) { Some(task) => (task_link(job, task)), None => (short_id(version.owner)) } }
-                td { (version.version) @if let Some(parent) = version.parent { " · " a href=(url_with_query(&path, &[("name", &name), ("from", &parent.to_string())])) { "diff" } } }
-                td.text { @match reviews.last() {
-                    Some(review) if review.accepted() => (badge("accepted")),
-                    Some(review) => { (badge("rejected")) " " small.muted { (review.summary()) } },
-                    None => span.muted { "not reviewed" },
-                } }
-                td.number { (count(version.bytes)) }
-                td { (time(*at)) }
-            }
-        } };
-        html! {
-            (table(&["Artifact", "Task", "Version", "Review", "#Bytes", "Posted"], rows, "No task has posted an artifact yet."))
-            @if let Some(next) = &page.next { a.button href=(visit.link_with_query(&visit.path, &[("from", next)])) { "Next" } }
-        }
-    })
-}
-
-/// Renders one version, or its diff against the version in the `from` query parameter.
-pub(super) async fn artifact(visit: &Visit, job: &JobRow, digest: &str) -> Markup {
-    let from = visit.query.get("from");
-    let name = visit.query.get("name");
-    let path = format!(
-        "jobs/{}/bodies/{digest}{}",
-        job.job_id,
-        if from.is_empty() { "" } else { "/diff" }
-    );
-    let body = visit.api.bytes(&path, &[("from", from)]).await;
-    html! {
-        h2 { (if name.is_empty() { "Artifact" } else { name }) @if !from.is_empty() { ": changes" } }
-        (render_loaded(&body, |body| match String::from_utf8_lossy(body) {
-            whole if from.is_empty() => text(&whole),
-            diff if diff.is_empty() => empty("The versions are equal."),
-            diff => html! { pre.whole.diff { @for line in diff.lines().skip(2) {
-                @match line.as_bytes().first() { Some(b'+') => ins { (line) }, Some(b'-') => del { (line) }, _ => span { (line) } }
-            } } },
-        }))
-        (download_link(job, digest, "artifact"))
     }
 }

@@ -9,6 +9,7 @@ use anthill_text::humanize::{self, count_with_noun};
 use anthill_text::line::shorten;
 use maud::{Markup, html};
 
+use super::time_axis::TimeAxis;
 use crate::site::url_with_query;
 use crate::widgets::badge;
 
@@ -18,15 +19,17 @@ const ITEMS_MAX: usize = 8;
 /// A job's tasks, one of which may be expanded.
 pub(super) struct TaskTree<'a> {
     pub(super) job: &'a JobRow,
+    pub(super) axis: &'a TimeAxis,
     /// The expanded task, and its steps rendered as list items.
     pub(super) open: Option<(TaskId, Markup)>,
 }
 
 impl TaskTree<'_> {
     pub(super) fn render(&self, team: &[TeamMember]) -> Markup {
-        html! { nav.card aria-label="Tasks and steps" {
+        html! { nav.card.lanes aria-label="Tasks and steps" {
+            (self.axis.header())
             ul.tree { (self.render_level(team)) }
-            @if self.job.tasks > team.len() as u64 { p.muted { "The " a href={ "jobs/" (self.job.job_id) "#timeline" } { "timeline" } " and the child jobs have further tasks." } }
+            @if self.job.tasks > team.len() as u64 { p.muted { "The " a href={ "jobs/" (self.job.job_id) "#task-list" } { "task list" } " and the child jobs have further tasks." } }
         } }
     }
 
@@ -39,7 +42,7 @@ impl TaskTree<'_> {
             @for branch in &listed { li { (self.render_branch(&branch[0], &branch[1..])) } }
             @if listed.len() < items.len() { li {
                 @let first = &items[0][0];
-                a href={ (url_with_query(&format!("jobs/{}", first.job_id), &[("node", &first.task.node)])) "#timeline" } { "More of " (first.task.node) "…" }
+                a href={ (url_with_query(&format!("jobs/{}", first.job_id), &[("node", &first.task.node)])) "#task-list" } { "More of " (first.task.node) "…" }
             } }
         } }
     }
@@ -60,16 +63,18 @@ impl TaskTree<'_> {
         let task = &member.task;
         let steps = self.steps(task);
         html! {
-            span aria-current=[steps.map(|_| "true")] { (task_link_in_job(member.job_id, task)) } " " (state(task))
-            @if task.attempt > 1 { " " span.badge.warn { (count_with_noun(u64::from(task.attempt - 1), "restart")) } }
-            small.muted {
-                @if let Some(role) = task.role.as_ref().filter(|role| **role != task.node) { (role) " · " }
-                @if let Some((start, end)) = task.started_at.zip(task.ended_at) { (humanize::duration(end.0.saturating_sub(start.0))) " · " }
-                (Usd(task.spent.usd_micro)) " · " (count_with_noun(task.spent.tokens_in + task.spent.tokens_out, "token"))
-                @if let Some(child) = &task.child { " · " a href={ "jobs/" (child.job_id) } { "child job" } }
-                @if let Some(node) = member.runs_on.as_ref().filter(|node| !node.is_empty()) { " on " (node) }
-            }
-            @if let Some(failure) = self.failure(task) { small.bad { (shorten(failure, 120)) } }
+            div.lane { div {
+                span aria-current=[steps.map(|_| "true")] { (task_link_in_job(member.job_id, task)) } " " (state(task))
+                @if task.attempt > 1 { " " span.badge.warn { (count_with_noun(u64::from(task.attempt - 1), "restart")) } }
+                small.muted {
+                    @if let Some(role) = task.role.as_ref().filter(|role| **role != task.node) { (role) " · " }
+                    @if let Some((start, end)) = task.started_at.zip(task.ended_at) { (humanize::duration(end.0.saturating_sub(start.0))) " · " }
+                    (Usd(task.spent.usd_micro)) " · " (count_with_noun(task.spent.tokens_in + task.spent.tokens_out, "token"))
+                    @if let Some(child) = &task.child { " · " a href={ "jobs/" (child.job_id) } { "child job" } }
+                    @if let Some(node) = member.runs_on.as_ref().filter(|node| !node.is_empty()) { " on " (node) }
+                }
+                @if let Some(failure) = self.failure(task) { small.bad { (shorten(failure, 120)) } }
+            } (self.axis.task_bars(member)) }
             @if steps.is_some() || !below.is_empty() { ul { @if let Some(steps) = steps { (steps) } (self.render_level(below)) } }
         }
     }

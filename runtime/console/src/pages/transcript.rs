@@ -14,6 +14,7 @@ use maud::{Markup, html};
 
 use super::knowledge::signal_text;
 use super::task_tree::{TaskTree, task_link};
+use super::time_axis::TimeAxis;
 use super::{rerun, verdict};
 use crate::markdown;
 use crate::site::url_with_query;
@@ -29,6 +30,7 @@ pub(super) async fn content(visit: &Visit, job: &JobRow, task_id: &str) -> Resul
     let transcript = fetch_transcript(visit, job, task_id, visit.query.get("from")).await?;
     let task = &transcript.task;
     let team = fetch_team(visit, job).await?;
+    let axis = TimeAxis::load(visit, job, &team).await;
     Ok(html! {
         h2 { "Task " (task.node) @if let Some(label) = &task.label { " · " (label) } }
         (stats(&[
@@ -38,14 +40,14 @@ pub(super) async fn content(visit: &Visit, job: &JobRow, task_id: &str) -> Resul
             ("Score", html! { @match &task.score { Some(score) => { ((score.score_milli + 5) / 10) " %" }, None => span.muted { "not scored" } } }),
         ]))
         @if let Some(detail) = &task.detail { div.problem { p { (detail) } } }
-        div.steps { (tree(visit, job, team, &transcript)) div { (messages(visit, job, &transcript).await) } }
+        div.steps { (tree(visit, job, team, &axis, &transcript)) div { (messages(visit, job, &transcript).await) } }
         (rerun::forms(visit, job, Some(task)).await)
         @if task.status.is_terminal() && task.role.is_some() { (verdict::form(visit, job.job_id, Some(task.task_id))) }
     })
 }
 
-/// Renders the task tree for a job's overview, with the first task that has a failure expanded. If there is none, the
-/// first task that has a step is expanded.
+/// Renders the task tree for a job's overview, and below it the messages of the first task that has a failure. If there is
+/// none, they are those of the first task that has a step.
 pub(super) async fn overview_tree(visit: &Visit, job: &JobRow) -> Result<Markup, UserError> {
     let team = fetch_team(visit, job).await?;
     let failed = job.trouble.iter().flat_map(|failure| {
@@ -65,13 +67,19 @@ pub(super) async fn overview_tree(visit: &Visit, job: &JobRow) -> Result<Markup,
         .chain(own().filter(|task| task.spent.steps > 0))
         .next()
         .filter(|_| job.tasks + job.seq <= OPENED_JOB_SIZE_MAX);
+    let axis = TimeAxis::load(visit, job, &team).await;
     let Some(task) = opened else {
-        return Ok(TaskTree { job, open: None }.render(&team));
+        return Ok(TaskTree {
+            job,
+            axis: &axis,
+            open: None,
+        }
+        .render(&team));
     };
     let transcript = fetch_transcript(visit, job, &task.task_id.to_string(), "").await?;
-    Ok(html! { div.steps {
-        (tree(visit, job, team, &transcript))
-        div { h3 { "Task " (task_link(job, &transcript.task)) } (messages(visit, job, &transcript).await) }
+    Ok(html! { div {
+        (tree(visit, job, team, &axis, &transcript))
+        div.messages { h3 { "Task " (task_link(job, &transcript.task)) } (messages(visit, job, &transcript).await) }
     } })
 }
 
@@ -89,7 +97,13 @@ async fn fetch_team(visit: &Visit, job: &JobRow) -> Result<Vec<TeamMember>, User
     visit.api.get(&format!("jobs/{}/team", job.job_id), &[]).await
 }
 
-fn tree(visit: &Visit, job: &JobRow, mut team: Vec<TeamMember>, transcript: &Transcript) -> Markup {
+fn tree(
+    visit: &Visit,
+    job: &JobRow,
+    mut team: Vec<TeamMember>,
+    axis: &TimeAxis,
+    transcript: &Transcript,
+) -> Markup {
     let task = &transcript.task;
     // For a large job, the API lists only the first tasks, so this one may be missing.
     if team.iter().all(|member| member.task.task_id != task.task_id) {
@@ -100,12 +114,16 @@ fn tree(visit: &Visit, job: &JobRow, mut team: Vec<TeamMember>, transcript: &Tra
             task: task.clone(),
         });
     }
-    let steps = html! { @for entry in &transcript.steps { li.step { div.problem[has_failed(entry)] {
-        a href={ (visit.link_with_query(&visit.path, &[])) "#" (entry.step.step_id) } { (entry.step.seq) ". " (entry.title) }
-        small.muted { (usage(entry)) }
+    let steps = html! { @for entry in &transcript.steps { li.step { div.lane {
+        div.problem[has_failed(entry)] {
+            a href={ (visit.link_with_query(&visit.path, &[])) "#" (entry.step.step_id) } { (entry.step.seq) ". " (entry.title) }
+            small.muted { (usage(entry)) }
+        }
+        (axis.step_bar(task.task_id, entry.step.step_id))
     } } } };
     TaskTree {
         job,
+        axis,
         open: Some((task.task_id, steps)),
     }
     .render(&team)
@@ -136,9 +154,7 @@ async fn messages(visit: &Visit, job: &JobRow, transcript: &Transcript) -> Marku
             } } } }
         }))
         (section("Transcript", html! {
-            @if !steps.is_empty() { nav.chips aria-label="Form of messages" { @for (value, name) in [("", "Rendered"), ("true", "Raw")] {
-                a href={ (visit.link_with_query(&visit.path, &[("raw", value)])) "#transcript" } aria-current=[(raw == value).then_some("true")] { (name) }
-            } } }
+            @if !steps.is_empty() { (markdown::form_switch(visit, "#transcript")) }
             @for entry in steps { article.card id=(entry.step.step_id) {
                 h3 { "Step " (entry.step.seq) ": " (entry.title) @if has_failed(entry) { " " (badge("failed")) } }
                 p.muted { (time(entry.step.at)) " · " (usage(entry)) }
