@@ -5,6 +5,7 @@ use std::process::Command;
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::model_server::ModelServer;
+use anthill_kit::served::Served;
 use serde_json::Value;
 
 use crate::cli::workplace;
@@ -85,6 +86,11 @@ fn errors_mention_an_unloaded_config_if_relevant() {
     assert_eq!(hints(), [true, false, false]);
     let loaded = place.run(run.iter().chain(&["--config", "anthill.toml"]));
     assert!(!loaded.refused(5, "AH0301").contains("was not loaded"));
+
+    let served = Served::start_in(workplace(), provider);
+    let data_dir = served.place.path(".anthill").display().to_string();
+    let on_daemon = place.run(run.iter().chain(&["--data-dir", &data_dir]));
+    assert!(!on_daemon.refused(5, "AH0301").contains(HINT));
 }
 
 #[test]

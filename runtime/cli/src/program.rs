@@ -67,9 +67,10 @@ fn parse_and_run(arguments: Vec<OsString>) -> (Result<u8, CommandFailure>, (bool
             let mut console = Console::standard(json);
             let is_unconfigured =
                 arguments.common.config.is_none() && arguments.common.explicit_server().is_none();
+            let data_dir = arguments.common.data_dir.clone();
             let ended = arguments.perform(&mut console).map_err(|failure| match failure {
                 CommandFailure::UserError(problem) if is_unconfigured => {
-                    unloaded_config::add_hint(problem).into()
+                    unloaded_config::add_hint(problem, data_dir).into()
                 }
                 other => other,
             });

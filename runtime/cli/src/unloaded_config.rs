@@ -2,13 +2,15 @@
 //!
 //! The file is never loaded implicitly, because an untrusted file could send an API key to its own `base_url`.
 
-use std::path::Path;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
 
 use anthill_contracts::codes::{self, Code};
 use anthill_contracts::fault::UserError;
 use serde_json::Value;
 
-use crate::document;
+use crate::config::DataConfig;
+use crate::{boot, document};
 
 const FILE: &str = "anthill.toml";
 
@@ -41,7 +43,7 @@ static PREVENTABLE_ERRORS: [(&str, &[&Code]); 2] = [
 
 /// Adds the hint to an error if `anthill.toml` has a TOML table whose settings could have prevented the error. Call
 /// this only for commands that were given no configuration.
-pub(crate) fn add_hint(mut problem: UserError) -> UserError {
+pub(crate) fn add_hint(mut problem: UserError, data_dir: Option<PathBuf>) -> UserError {
     let path = Path::new(FILE);
     let table = PREVENTABLE_ERRORS
         .iter()
@@ -49,6 +51,11 @@ pub(crate) fn add_hint(mut problem: UserError) -> UserError {
     let Some((table, _)) = table.filter(|_| path.is_file()) else {
         return problem;
     };
+    // A daemon calls models with its own configuration, so passing one to this command would not help.
+    let socket = boot::socket_path(&data_dir.unwrap_or_else(|| DataConfig::default().dir));
+    if *table == "models" && socket.is_ok_and(|socket| UnixStream::connect(socket).is_ok()) {
+        return problem;
+    }
     // A file with a syntax error may still be the one that the user meant.
     let config = document::load::<Value>(path, &codes::CONFIG_INVALID);
     if config.map_or(true, |config| config.get(table).is_some()) {
