@@ -92,6 +92,20 @@ fn the_readme_has_at_most_900_words() {
 }
 
 #[test]
+fn the_guides_have_at_most_30_000_words() {
+    let folders = ["docs/guides", "docs/operations"].map(|folder| Path::new(ROOT).join(folder));
+    let entries = folders
+        .iter()
+        .flat_map(|folder| fs::read_dir(folder).expect("a directory"));
+    let pages = entries.map(|entry| read(entry.expect("a directory entry").path()));
+    let words: usize = pages.map(|page| page.split_whitespace().count()).sum();
+    assert!(
+        words <= 30_000,
+        "{words} words; move exact rules to docs/reference"
+    );
+}
+
+#[test]
 fn the_readme_runs_its_jobs_and_its_role() {
     // The binary is built already, and this is the test command.
     // `demo` has tests of its own.

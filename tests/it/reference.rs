@@ -135,3 +135,30 @@ fn the_metrics_page_is_current() {
 fn the_protocol_page_is_current() {
     publish("program-protocol", &workplace().run(["explain", "protocol"]).ok());
 }
+
+/// Follows <https://llmstxt.org>, with the sections and pages of the site.
+#[test]
+fn llms_txt_lists_every_page() {
+    let readme = read("README.md");
+    let summary = readme.lines().nth(2).expect("the README's first sentence");
+    let mut index = format!("# anthill\n\n> {summary}\n");
+    let contents = read("docs/SUMMARY.md");
+    for line in contents.lines().skip(1) {
+        if line.starts_with("# ") {
+            let _ = write!(index, "\n#{line}\n\n");
+        } else if line.starts_with("- [") {
+            let _ = writeln!(index, "{line}");
+        }
+    }
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
+    golden(&docs.join("llms.txt"), &index);
+    for entry in ignore::Walk::new(&docs) {
+        let path = entry.expect("a directory entry").into_path();
+        let page = path.strip_prefix(&docs).expect("it is inside").to_string_lossy();
+        let is_page = path.extension().is_some_and(|ending| ending == "md") && page != "SUMMARY.md";
+        assert!(
+            !is_page || contents.contains(&format!("]({page})")),
+            "list {page} in docs/SUMMARY.md"
+        );
+    }
+}
