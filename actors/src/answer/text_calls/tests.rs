@@ -5,6 +5,8 @@ use serde_json::json;
 
 use super::*;
 
+mod fuzz;
+
 const CALL: &str = r#"{"name": "stock", "arguments": {"part": "bolt"}}"#;
 
 fn tools() -> [ToolSpec; 2] {

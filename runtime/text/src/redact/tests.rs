@@ -2,6 +2,8 @@
 
 use super::*;
 
+mod fuzz;
+
 const SECRET: &str = "s3cr3t/key+\"42\"";
 
 fn redactor() -> Redactor {

@@ -67,7 +67,9 @@ pub(super) fn parse(text: &str) -> Result<PythonSignature, (String, &'static str
             Some(Some(value)) => schema["default"] = value,
             Some(None) => {}
         }
-        properties.insert(name.to_owned(), schema);
+        if properties.insert(name.to_owned(), schema).is_some() {
+            return Err((format!("two parameters are named `{name}`"), "rename one"));
+        }
     }
     let description = apply_docstring(extract_docstring(body).unwrap_or_default(), &mut properties);
     if description.is_empty() {

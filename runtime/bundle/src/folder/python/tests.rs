@@ -4,6 +4,8 @@ use serde_json::json;
 
 use super::signature::{find_definition, parse};
 
+mod fuzz;
+
 #[test]
 fn a_signature_and_a_docstring_give_the_schema() {
     let source = r#"

@@ -6,6 +6,8 @@ use rust_xlsxwriter::{Chart, ChartType, Format, Table, TableColumn, Workbook, Xl
 use super::*;
 use crate::office::{read_cells, split_sheets};
 
+mod fuzz;
+
 const SHEET: &str = "xl/worksheets/sheet1.xml";
 
 fn open(bytes: &[u8]) -> Package<'_> {
@@ -14,6 +16,10 @@ fn open(bytes: &[u8]) -> Package<'_> {
 
 /// Adds the column `answer` as column C, with cells in rows 3 and 4.
 fn add(file: &[u8], cells: [SheetCell; 2]) -> Vec<u8> {
+    try_add(file, cells).expect("a workbook")
+}
+
+fn try_add(file: &[u8], cells: [SheetCell; 2]) -> Option<Vec<u8>> {
     let mut placement = AnswerPlacement::default();
     placement.sheet = "Sheet1".into();
     placement.header_row = 1;
@@ -23,7 +29,7 @@ fn add(file: &[u8], cells: [SheetCell; 2]) -> Vec<u8> {
     for cell in cells {
         columns.push([cell].into_iter()).expect("it fits");
     }
-    columns.finish().expect("a workbook")
+    columns.finish().ok()
 }
 
 fn last_cells(file: &[u8]) -> Vec<String> {

@@ -92,3 +92,6 @@ pub(super) fn format_links(html: &[u8], url: &Url, has_images: bool) -> String {
         format!("\nLinks:\n{}", lines.join("\n"))
     }
 }
+
+#[cfg(test)]
+mod fuzz;
