@@ -5,7 +5,7 @@
 //! them crashes the agent, and the lead receives the panic message.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use anthill_contracts::id::StepId;
 use anthill_contracts::job::attachment::{Attachment, FILE_PREFIX};
@@ -72,6 +72,7 @@ impl Actor for StepAgent {
             permit: None,
             steering: Vec::new(),
             call_orders: None,
+            tool_setting: OnceLock::new(),
             stop_waiting: Some(stop_waiting),
         };
         let behavior = Arc::clone(&state.arguments.behavior);

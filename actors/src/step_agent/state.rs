@@ -1,6 +1,7 @@
 //! A step agent's state and messages.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use anthill_contracts::ports::model::{
     WorstCase,
 };
 use anthill_contracts::ports::program::{Process, ProcessEvent};
-use anthill_contracts::ports::tool::ToolOutput;
+use anthill_contracts::ports::tool::{TaskProperties, ToolOutput};
 use anthill_otp::mailbox::Envelope;
 use ractor::{ActorProcessingErr, ActorRef};
 use serde_json::Value;
@@ -149,6 +150,8 @@ pub(super) struct AgentState {
     pub(super) previous_try: Option<Box<AfterFailure>>,
     /// Forwards the lead's orders to the current tool call.
     pub(super) call_orders: Option<mpsc::Sender<CallOrder>>,
+    /// The setting of all of the agent's tool calls. The MCP client recognizes the agent by this allocation.
+    pub(super) tool_setting: OnceLock<Arc<TaskProperties>>,
     pub(super) tasks: JoinSet<()>,
     /// The agent's slot, which is released when the agent ends.
     pub(super) permit: Option<AgentPermit>,

@@ -19,7 +19,9 @@ use anthill_contracts::job::wait::{DELEGATE, is_lead_tool};
 use anthill_contracts::job::web::WEB_TOOLS;
 use anthill_contracts::labels;
 use anthill_contracts::ports::mcp::{ANSWER_PREFIX, has_answers};
-use anthill_contracts::ports::tool::{ToolCall, ToolContext, ToolOutput, ToolRun, WriteOutcome};
+use anthill_contracts::ports::tool::{
+    CALLING_ROLE, TaskProperties, ToolCall, ToolContext, ToolOutput, ToolRun, WriteOutcome,
+};
 use anthill_otp::mailbox::Envelope;
 use anthill_text::line::shorten;
 use ractor::{ActorProcessingErr, ActorRef};
@@ -176,7 +178,7 @@ impl AgentState {
         });
     }
 
-    fn tool_context(&self, step_id: StepId, call_id: ToolCallId) -> ToolContext {
+    fn build_tool_setting(&self) -> Arc<TaskProperties> {
         let arguments = &self.arguments;
         let mut setting = Arc::clone(&arguments.setting);
         if arguments.spec.uses_images()
@@ -190,11 +192,14 @@ impl AgentState {
             && !arguments.ports.roles.own_tools().tools.is_empty()
         {
             let state = &mut Arc::make_mut(&mut setting).state;
-            state.insert(
-                anthill_contracts::ports::tool::CALLING_ROLE.to_owned(),
-                role.clone(),
-            );
+            state.insert(CALLING_ROLE.to_owned(), role.clone());
         }
+        setting
+    }
+
+    fn tool_context(&self, step_id: StepId, call_id: ToolCallId) -> ToolContext {
+        let arguments = &self.arguments;
+        let setting = Arc::clone(self.tool_setting.get_or_init(|| self.build_tool_setting()));
         ToolContext {
             job_id: arguments.job_id,
             task_id: arguments.key.task_id,
