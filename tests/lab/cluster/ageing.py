@@ -1,7 +1,7 @@
 """Ages a cluster to two sizes, and compares its costs. Prints a Markdown table.
 
 Linux only. Every stored job has run: one model call, a budget and a webhook.
-docs/benchmarks.md describes the method.
+tests/lab/README.md describes the method.
 """
 
 import argparse

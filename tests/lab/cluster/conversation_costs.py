@@ -1,7 +1,7 @@
 """Measures what conversations cost a daemon, idle and per turn, beside LangGraph.
 
 Needs langgraph, langgraph-checkpoint-sqlite, langchain-openai and the Python SDK.
-docs/benchmarks.md describes the method.
+tests/lab/README.md describes the method.
 """
 
 import argparse

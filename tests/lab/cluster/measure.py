@@ -1,6 +1,6 @@
 """Measures anthill on a throw-away PostgreSQL server, and prints a Markdown table.
 
-Linux only. docs/benchmarks.md describes the method.
+Linux only. tests/lab/README.md describes the method.
 """
 
 import argparse

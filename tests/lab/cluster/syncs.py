@@ -1,7 +1,7 @@
 """Counts a daemon's syncs per chat turn and per round of a wrapped agent, and times both on a slow disk.
 
 strace counts the syncs and delays each by 2 ms. Needs the Python SDK and `openai`.
-Several programs are measured alternately. docs/benchmarks.md describes the method.
+Several programs are measured alternately. tests/lab/README.md describes the method.
 """
 
 import argparse

@@ -1,6 +1,6 @@
 """Measures teams against a mock model, and checks them under faults.
 
-Linux only. docs/benchmarks.md describes the method.
+Linux only. tests/lab/README.md describes the method.
 """
 
 import argparse

@@ -1,4 +1,4 @@
-"""Compares `recall` with plain memories on public data; see docs/benchmarks.md."""
+"""Compares `recall` with plain memories on public data; see tests/lab/README.md."""
 
 import argparse
 import json

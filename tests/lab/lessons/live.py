@@ -1,4 +1,4 @@
-"""Routes Banking77 requests with a language model and lessons; see docs/benchmarks.md."""
+"""Routes Banking77 requests with a model and lessons; see tests/lab/README.md."""
 
 import argparse
 import contextlib

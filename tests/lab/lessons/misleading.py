@@ -1,4 +1,4 @@
-"""Measures how well recall avoids misleading conventions; see docs/benchmarks.md."""
+"""Measures how well recall avoids misleading conventions; see tests/lab/README.md."""
 
 import argparse
 import itertools

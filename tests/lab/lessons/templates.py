@@ -1,4 +1,4 @@
-"""Routes Banking77 requests that are wrapped in a template; see docs/benchmarks.md."""
+"""Routes Banking77 requests that are wrapped in a template; see tests/lab/README.md."""
 
 import argparse
 import functools

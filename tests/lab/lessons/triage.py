@@ -1,4 +1,4 @@
-"""Runs a triage bundle on Banking77 through two daemons; see docs/benchmarks.md."""
+"""Runs a triage bundle on Banking77 through two daemons; see tests/lab/README.md."""
 
 import argparse
 import json

@@ -1,6 +1,6 @@
 """Measures jobs over Banking77's rows against a mock model, and checks them under kills.
 
-Linux only. docs/benchmarks.md describes the method.
+Linux only. tests/lab/README.md describes the method.
 """
 
 import argparse

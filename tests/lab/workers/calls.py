@@ -1,7 +1,7 @@
 """Measures the cost of calls of the model endpoint: `calls.py storage|parallel|cpu|streams`.
 
 It needs what `driver.py` needs, and for `cpu` the program of the LiteLLM proxy in LITELLM. It prints JSON.
-docs/benchmarks.md describes the method.
+tests/lab/README.md describes the method.
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """Measures workers and the model endpoint: `driver.py w1|w2|endpoint|pollers ['{"dir": ..}']`.
 
 It needs Linux, the Python SDK, and the program in ANTHILL. It prints `MARK begin` and `MARK end` around the measured
-part, and `RESULT` with JSON at the end. docs/benchmarks.md describes the method.
+part, and `RESULT` with JSON at the end. tests/lab/README.md describes the method.
 """
 
 import asyncio
