@@ -63,8 +63,9 @@ pub(super) struct Oracle {
     calls: BTreeMap<ToolCallId, CallHistory>,
     /// When a person last invalidated work, which acknowledges all writes sent before.
     invalidated_ms: u64,
-    /// The tasks with a write that was undone, and that have not been reopened since.
-    undone: BTreeSet<TaskId>,
+    /// The writes that each task has sent or replayed since it was last reopened.
+    relied_on: BTreeMap<TaskId, BTreeSet<ToolCallId>>,
+    undone: BTreeSet<ToolCallId>,
     /// Whether the latest lead was cancelled.
     pub(super) is_cancelled: bool,
 }
@@ -76,6 +77,7 @@ impl Oracle {
             shown: BTreeMap::new(),
             calls: BTreeMap::new(),
             invalidated_ms: 0,
+            relied_on: BTreeMap::new(),
             undone: BTreeSet::new(),
             is_cancelled: false,
         }
@@ -100,7 +102,11 @@ impl Oracle {
                     .approvals
                     .push((by.clone(), shown));
             }
-            JobEvent::EffectPrepared { call_id, at, .. } => {
+            JobEvent::EffectReplayed { task_id, of, .. } => {
+                self.relied_on.entry(*task_id).or_default().insert(*of);
+            }
+            JobEvent::EffectPrepared { task_id, call_id, at } => {
+                self.relied_on.entry(*task_id).or_default().insert(*call_id);
                 let history = self.calls.entry(*call_id).or_default();
                 history.dispatches.push(Dispatch {
                     at_ms: at.0,
@@ -123,15 +129,11 @@ impl Oracle {
                     .or_default()
                     .done_ms
                     .get_or_insert(now_ms);
-                let undone = self
-                    .job
-                    .calls
-                    .get(*call_id)
-                    .and_then(|entry| self.job.calls.get(entry.undoes?));
-                self.undone.extend(undone.map(|entry| entry.task_id));
+                let undone = self.job.calls.get(*call_id).and_then(|entry| entry.undoes);
+                self.undone.extend(undone);
             }
             JobEvent::TaskReopened { task_id, .. } => {
-                self.undone.remove(task_id);
+                self.relied_on.remove(task_id);
             }
             JobEvent::ArtifactReviewed { review, .. } if review.is_by_person() => {
                 self.invalidated_ms = now_ms;
@@ -237,8 +239,10 @@ impl World {
     fn check_compensated(&self, end: &JobEvent) -> Result<(), Breach> {
         let job = &self.oracle.job;
         if matches!(end, JobEvent::JobSucceeded { .. }) && job.compensation.is_none() {
-            let mut undone = self.oracle.undone.iter();
-            let stale = undone.find(|task_id| job.tasks[*task_id].status == TaskStatus::Succeeded);
+            let stale = self.oracle.relied_on.iter().find(|(task_id, writes)| {
+                job.tasks[*task_id].status == TaskStatus::Succeeded
+                    && !writes.is_disjoint(&self.oracle.undone)
+            });
             ensure(stale.is_none(), TRUTHFUL, || {
                 format!("the job succeeds on the undone writes of {stale:?}")
             })?;
