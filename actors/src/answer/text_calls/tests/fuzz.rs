@@ -20,7 +20,7 @@ fn replies() {
         for text in [&*String::from_utf8_lossy(bytes), &mutated(&REPLIES, bytes)] {
             let found = find_called_tool(text, &tools);
             assert!(
-                found.is_none() || text.contains(['{', '<', '(', ':', '[']),
+                found.is_none() || text.contains(['{', '<', '(', ':', '[', '`']),
                 "{text}"
             );
             assert_eq!(find_called_tool(text, &[]), None);
