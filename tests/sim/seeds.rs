@@ -331,6 +331,17 @@ fn many_seeds() {
     totals.is_worth_something();
 }
 
+/// In this history, a person invalidates work while the planner's call for a repair is in flight.
+#[test]
+fn an_abandoned_repair_releases_its_reservation() {
+    let seed = 24_167;
+    let setup = Setup {
+        seed,
+        ..Setup::default()
+    };
+    run(setup).unwrap_or_else(|violation| fail("many_seeds", seed, &violation));
+}
+
 #[test]
 fn same_seed_same_trace() {
     let mut traces = BTreeMap::new();

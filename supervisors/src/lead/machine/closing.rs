@@ -4,6 +4,7 @@ use anthill_actors::agent::AgentKind;
 use anthill_actors::agent::{AgentFailure, AgentKey};
 use anthill_contracts::codes;
 use anthill_contracts::digest::Blob;
+use anthill_contracts::id::TaskId;
 use anthill_contracts::job::blocker::Blocker;
 use anthill_contracts::job::call::DeferredEnd;
 use anthill_contracts::job::event::JobEvent;
@@ -370,5 +371,8 @@ impl<B: MutantConfig> Lead<B> {
             self.journal.release_task(task_id);
             self.journal.emit(JobEvent::TaskCancelled { task_id, reason });
         }
+        // Any patch of the plan ends the planning task, even one whose repair was interrupted during a call.
+        self.journal
+            .release_task(TaskId::planning(self.journal.job.job_id));
     }
 }
