@@ -2,6 +2,7 @@
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use anthill_kit::cli::Workplace;
@@ -199,16 +200,19 @@ fn documented_backup_and_restore_work_and_stay_local() {
 
 #[test]
 fn every_backup_under_load_restores_and_verifies() {
-    let served = Served::start("[serve.keep]\njobs = \"1ms\"\nuploads = \"1s\"\n");
+    let served = Served::start("[serve.keep]\njobs = \"1ms\"\n");
     let place = &served.place;
     let url = format!("http://{}", served.http);
     let client = workplace().with_variable("ANTHILL_KEY", &served.admin_key);
     documents(&client);
     client.write("notes/bundle.toml", "name = \"notes\"\n");
+    let backups_begun = AtomicUsize::new(0);
     let round = |number: usize| {
+        // Uploads are kept for an hour. With a new one in each round, a longer backup would make the next one longer still.
+        let backup = backups_begun.load(Ordering::Relaxed);
         client.write(
             "docs/round.md",
-            format!("# Round\n\nThe sea moved {number} times.\n"),
+            format!("# Round\n\nThe sea moved {backup} times.\n"),
         );
         client.write("notes/roles/writer.md", format!("Write {number} lines.\n"));
         for line in ["bundle push notes", "run job.toml --quiet"] {
@@ -219,6 +223,7 @@ fn every_backup_under_load_restores_and_verifies() {
     thread::scope(|scope| {
         let backups = scope.spawn(|| {
             for _ in 0..endurance(BACKUPS) {
+                backups_begun.fetch_add(1, Ordering::Relaxed);
                 let written = run(place, "backup saved --replace --json").json();
                 assert_eq!(
                     (&written["skipped"], &written["missing"]),
