@@ -84,8 +84,11 @@ impl Server {
             .env_clear()
             .envs([loopback::PROXY])
             .envs(variables.iter().copied())
-            // Nothing is written beside the scripts.
-            .env("PYTHONDONTWRITEBYTECODE", "1")
+            // Compiling the imports takes seconds, so they are cached, but not beside the scripts.
+            .env(
+                "PYTHONPYCACHEPREFIX",
+                concat!(env!("CARGO_TARGET_TMPDIR"), "/bytecode"),
+            )
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(File::create(&log).expect("the log can be written"))
