@@ -41,8 +41,10 @@ def populate(daemon: Daemon, receiver: Receiver) -> dict[str, str]:
         daemon.run("run", str(ROOT / "examples" / job)).check_returncode()
     brief, learn, _ = (job["job_id"] for job in daemon.jobs())
     folder = ROOT / "examples/team"
-    model = f"scripted/{folder}/script.toml"
-    daemon.run("run", str(folder), "--goal", "Go.", "--model", model).check_returncode()
+    # The picture shows the model's name, which must not be a path on this machine.
+    daemon.write("team.toml", (folder / "script.toml").read_text())
+    options = ["--goal", "Should we open a bakery?", "--model", "scripted/team.toml"]
+    daemon.run("run", str(folder), *options).check_returncode()
     team = daemon.jobs()[0]["job_id"]
     shared: dict[str, Any] = {"key": daemon.key()}
     refund = daemon.submit(CLERK, name="refund", goal="Handle ticket 1002.", **shared)
