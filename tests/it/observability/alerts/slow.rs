@@ -103,8 +103,9 @@ fn read_without_threads(barred: &Served) {
         );
         barred.place.write("read.toml", job);
         barred.place.run(["run", "read.toml", "--quiet"]);
+        // The alert ignores restarts of agents.
         barred
-            .metric("anthill_supervisors_restarts_total")
+            .metric("anthill_supervisors_restarts_total{strategy=\"one_for_one\",kind=\"worker\"}")
             .filter(|restarts| *restarts > 5.0)
     });
     strace.interrupt();
