@@ -11,6 +11,7 @@ pub mod folder;
 pub mod front_matter;
 pub mod join;
 pub mod parse_file;
+pub mod right_answer;
 pub mod roles;
 mod templates;
 mod v1;

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use anthill_bundle::right_answer;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TaskId};
@@ -74,6 +75,9 @@ impl Node {
             receipts.extend(self.worker_receipts(store, *job_id, tasks).await?);
         }
         check_receipts(verdict, receipts.len())?;
+        if let Some((answer, receipt)) = verdict.answer.as_deref().zip(receipts.first()) {
+            self.check_answer(store, receipt, answer).await?;
+        }
         if on_run.score_milli == 0 {
             for (job_id, tasks) in tasks {
                 self.reject_cached_replies(store, *job_id, tasks).await?;
@@ -108,6 +112,24 @@ impl Node {
             ));
         }
         Ok(response)
+    }
+
+    /// Fails if the role of a receipt's task could never give `answer`.
+    async fn check_answer(
+        &self,
+        store: &dyn Store,
+        receipt: &Receipt,
+        answer: &str,
+    ) -> Result<(), UserError> {
+        let spec = store.spec(receipt.job_id).await?;
+        let bundles = &self.services.ports.bundles;
+        let roles = bundles.load_roles(spec.as_deref(), store).await?;
+        let tasks = store.tasks(receipt.job_id).await?;
+        let task = tasks.iter().find(|task| task.task_id == receipt.task_id);
+        let contract = task.and_then(|task| roles.get(task.role.as_ref()?)?.contract(false));
+        contract.map_or(Ok(()), |contract| {
+            right_answer::check(&contract.schema.schema, answer).map_err(|message| verdict_error(&message))
+        })
     }
 
     /// Prevents the response cache from serving these tasks' model replies again. This covers replies that the tasks added to

@@ -71,11 +71,15 @@ impl Console {
     }
 
     fn correct(&self, fields: &str) -> Reply {
+        self.post("correct", fields)
+    }
+
+    fn post(&self, action: &str, fields: &str) -> Reply {
         let page = self.page("row=0-0");
         let (_, rest) = page.split_once("name=\"csrf\" value=\"").expect("a form");
         let (csrf, _) = rest.split_once('"').expect("a token");
         let form = format!("csrf={csrf}&back=result%3Frow%3D0-0&row=0-0&{fields}");
-        let path = format!("/console/jobs/{}/correct", self.job_id);
+        let path = format!("/console/jobs/{}/{action}", self.job_id);
         Reply::of(&self.served.http, ("POST", &path), (&self.cookie, &form))
     }
 }
@@ -132,4 +136,28 @@ fn later_run_keeps_corrected_cells() {
         "{output}"
     );
     assert_eq!(console.model.calls().len(), calls);
+}
+
+#[test]
+fn an_answer_that_the_role_cannot_give_is_rejected_on_every_route() {
+    let console = Console::start("My PIN is blocked.,crads\n");
+    let Console { served, job_id, .. } = &console;
+    let place = &served.place;
+    let verdict = |answer| place.run(["job", "verdict", job_id, "row 1", "bad", "--answer", answer]);
+    let told = verdict("crads").refused(2, "AH0607");
+    assert!(told.contains("did you mean `cards`?"), "{told}");
+
+    let body = json!({ "rating": "bad", "answer": r#"team = "sales""# });
+    let reply = served.admin(("POST", &format!("/v1/jobs/{job_id}/verdict")), Some(&body));
+    assert_eq!(reply.json()["code"], "AH0607");
+    let page = console.post("verdict", "rating=bad&answer=sales").text();
+    assert!(page.contains("expected one of cards, other"), "{page}");
+    let teach = "run b --rows t.csv --expected team=known --teach --fresh --out out --model fake/m";
+    let told = place.run(teach.split(' ')).stderr();
+    assert!(told.contains("`--teach` failed for 1 row"), "{told}");
+
+    let lessons = || place.run(["knowledge", "list", "--json"]).ok();
+    assert!(!lessons().contains("Right answer"), "{}", lessons());
+    verdict("Cards").ok();
+    assert!(lessons().contains("Right answer for a similar task: Cards"));
 }
