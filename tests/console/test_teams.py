@@ -91,6 +91,35 @@ def test_an_approval_shows_the_request_and_the_assignment(daemon, page):
     expect(card).to_contain_text("Visit the ")
 
 
+def test_an_approval_shows_its_table_row(daemon, page):
+    daemon.write(
+        "desk/roles/lead.md",
+        "---\nanthill: {delegates: [clerk], fields: {done: string}}\n---\nLead {{ text }}.",
+    )
+    daemon.write(
+        "desk/roles/clerk.md", "---\ndescription: Pays.\ntools: [pay]\n---\nPay."
+    )
+    daemon.write("t.csv", "id,text,note\na,Refund <b>one</b>,x\nb,Refund two,hidden\n")
+    daemon.script(
+        [
+            {
+                "when": {"prompt": "Lead"},
+                "tool_calls": [call("delegate", task="Settle it.")],
+            },
+            {"tool_calls": [call("pay", amount=80)]},
+        ]
+    )
+    command = "run desk --rows t.csv --role lead --key id --model scripted/script"
+    paused = daemon.start().run(*command.split())
+    assert paused.returncode == 3, paused.stderr
+    sign_in(page, f"{daemon.url}/console/", daemon.admin)
+    cards = page.locator("#approvals article")
+    expect(cards).to_have_count(2)
+    expect(cards.filter(has_text="Table row a")).to_contain_text("Refund <b>one</b>")
+    expect(cards.filter(has_text="Table row b")).to_contain_text("text: Refund two")
+    expect(cards.filter(has_text="hidden")).to_have_count(0)
+
+
 def test_a_shared_artifact_shows_its_newest_version_however_many_it_has(daemon, page):
     daemon.write("desk/roles/clerk.md", "---\ntools: [append_artifact]\n---\nNote.")
     notes = [call("append_artifact", name="notes", text=f"n{n}") for n in range(110)]

@@ -110,8 +110,10 @@ async fn call_cards(
     {
         Ok(page) => {
             let mut shown = Vec::new();
+            let mut batches = requests::Batches::new();
             for call in &page.rows {
-                shown.push(card(visit, call, &requests::behind(&visit.api, &call.row).await));
+                let request = requests::behind(&visit.api, &call.row, &mut batches).await;
+                shown.push(card(visit, call, &request));
             }
             Cards {
                 shown,

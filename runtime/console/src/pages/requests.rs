@@ -1,10 +1,14 @@
-//! The request behind a tool call, which a person needs in order to decide on it: the goal, the agent's assignment and the
-//! conversation.
+//! The request behind a tool call, which a person needs in order to decide on it: the goal, the table's row, the agent's
+//! assignment and the conversation.
+
+use std::collections::btree_map::{BTreeMap, Entry};
 
 use anthill_api::Page;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TaskId};
-use anthill_contracts::job::plan::Plan;
+use anthill_contracts::job::plan::{ITEMS_MAX, Plan, PlanNode};
+use anthill_contracts::job::rows::{BatchResults, ROWS_NODE};
+use anthill_contracts::job::table::BATCH_ROWS;
 use anthill_contracts::job::wait::SUBTASK_HEADING;
 use anthill_contracts::ports::calls::CallRow;
 use anthill_contracts::ports::conversations::{ConversationEntry, ConversationEvent, ConversationRow};
@@ -14,6 +18,7 @@ use maud::{Markup, html};
 
 use super::chat;
 use crate::api::Api;
+use crate::corrections::RowPosition;
 use crate::site::url_with_query;
 use crate::widgets::render_loaded;
 
@@ -22,14 +27,17 @@ const EARLIER_ENTRIES: usize = 4;
 
 const REQUEST_CHARS_MAX: usize = 2000;
 
-pub(super) async fn behind(api: &Api, call: &CallRow) -> Markup {
+/// The batches of tables that one page has read, because its calls often come from the same one.
+pub(super) type Batches = BTreeMap<(JobId, usize), BatchResults>;
+
+pub(super) async fn behind(api: &Api, call: &CallRow, batches: &mut Batches) -> Markup {
     render_loaded(
-        &load(&api.for_tenant(call.tenant.as_str()), call).await,
+        &load(&api.for_tenant(call.tenant.as_str()), call, batches).await,
         Markup::clone,
     )
 }
 
-async fn load(api: &Api, call: &CallRow) -> Result<Markup, UserError> {
+async fn load(api: &Api, call: &CallRow, batches: &mut Batches) -> Result<Markup, UserError> {
     let job = api
         .get::<JobView>(&format!("jobs/{}", call.job_id), &[])
         .await?
@@ -52,6 +60,15 @@ async fn load(api: &Api, call: &CallRow) -> Result<Markup, UserError> {
         .zip(node)
         .is_some_and(|(caller, node)| !caller.is_relay() || caller.id == format!("{}-calls", node.id));
     let assignment = node.and_then(|node| node.instructions.as_ref()?.strip_prefix(SUBTASK_HEADING));
+    let mut top_task = call.task_id;
+    while let Some(parent) = node_of(top_task).and_then(PlanNode::parent) {
+        top_task = parent;
+    }
+    let row = if node_of(top_task).is_none() && plan.iter().any(|node| node.id == ROWS_NODE) {
+        table_row(api, call.job_id, top_task, batches).await
+    } else {
+        None
+    };
     let recent = match &job.conversation {
         // The conversation may have been deleted.
         Some(key) => recent_entries(api, key, job.job_id).await.unwrap_or_default(),
@@ -67,11 +84,42 @@ async fn load(api: &Api, call: &CallRow) -> Result<Markup, UserError> {
             @if recent.is_empty() { blockquote { (shorten(&job.goal, REQUEST_CHARS_MAX)) } }
             @else { div.chat { @for entry in &recent { (chat::entry(entry)) } } }
         }
+        @if let Some(row) = row { (row) }
         @if let Some(assignment) = assignment {
             h4 { @if is_own { "Assignment " } @else { "Assignment of a lead above this agent " } span.muted { "(written by an agent)" } }
             blockquote { (shorten(assignment, REQUEST_CHARS_MAX)) }
         }
     })
+}
+
+/// Renders the cells that a task's agent was given, if the task is a row of a table.
+async fn table_row(api: &Api, job_id: JobId, task_id: TaskId, batches: &mut Batches) -> Option<Markup> {
+    let position = (0..)
+        .take(ITEMS_MAX)
+        .position(|position| TaskId::derive(job_id, ROWS_NODE, Some(position)) == task_id)?;
+    // Batches of long rows hold fewer, so the row may be in a later one.
+    let mut number = position / usize::try_from(BATCH_ROWS).ok()?;
+    loop {
+        let batch = match batches.entry((job_id, number)) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let start = RowPosition {
+                    batch: number,
+                    index: 0,
+                };
+                new.insert(start.read_batch(api, &job_id.to_string()).await.ok()?)
+            }
+        };
+        if let Some(row) = batch.rows.iter().find(|row| row.task == Some((job_id, task_id))) {
+            return Some(html! {
+                h4 { "Table row " span.muted { (shorten(&row.label, REQUEST_CHARS_MAX)) } }
+                @for (name, column) in &batch.layout.shown {
+                    blockquote { b { (name) ": " } (shorten(row.cells[*column].text(), REQUEST_CHARS_MAX)) }
+                }
+            });
+        }
+        number = batch.next?;
+    }
 }
 
 /// Returns the messages and replies around the turn that `job_id` runs, or nothing if that is not the current turn. Later
