@@ -61,7 +61,7 @@ pub fn describe() {
 fn describe_calls() {
     describe_counter!(
         TOOL_CALLS_TOTAL,
-        "Completed tool calls, by `tool` and `outcome`. Moves when an agent calls a tool."
+        "Completed tool calls, by `tool` and `outcome`. Moves when an agent calls a tool, even if a cache or a fork's record answers."
     );
     describe_histogram!(
         TOOL_CALL_SECONDS,

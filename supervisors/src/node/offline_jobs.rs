@@ -95,7 +95,9 @@ pub(super) async fn cancel(
                 LeadAction::ReportRun(report) => {
                     // Outcomes from before the job paused are still valid.
                     let receipt_id = report.receipt.receipt_id;
-                    let is_acknowledged = report_outcome(*report, |report| knowledge.conclude(report)).await;
+                    let is_acknowledged = report_outcome(*report, |report| knowledge.conclude(report))
+                        .await
+                        .is_ok();
                     if !is_acknowledged {
                         metrics::report_dropped("run");
                     }

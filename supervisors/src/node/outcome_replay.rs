@@ -89,8 +89,8 @@ async fn replay_outcomes(
             }
         };
         for end in ends {
-            let is_taken_in = report_outcome(end, |end| knowledge.conclude_stored(end)).await;
-            if !tally.record(is_taken_in) {
+            let reported = report_outcome(end, |end| knowledge.conclude_stored(end)).await;
+            if !tally.record(&reported) {
                 return Ok(tally.accepted);
             }
         }
@@ -123,13 +123,18 @@ struct ReplayCounts {
 
 impl ReplayCounts {
     /// Counts one report, and returns whether the replay should continue.
-    fn record(&mut self, is_taken_in: bool) -> bool {
-        if is_taken_in {
-            metrics::report_replayed();
-            self.accepted += 1;
-        } else {
-            metrics::report_dropped("opening");
-            self.dropped += 1;
+    fn record(&mut self, reported: &Result<(), KnowledgeError>) -> bool {
+        match reported {
+            Ok(()) => {
+                metrics::report_replayed();
+                self.accepted += 1;
+            }
+            // The receipt was deleted after the replay began, so there is nothing to record.
+            Err(KnowledgeError::Refused { .. }) => {}
+            Err(_) => {
+                metrics::report_dropped("opening");
+                self.dropped += 1;
+            }
         }
         self.dropped < DROPPED_MAX
     }

@@ -28,12 +28,12 @@ const REPORT_DEADLINE: Duration = Duration::from_secs(5);
 /// The delay before a retry while the knowledge actor is busy or unavailable.
 const KNOWLEDGE_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Sends a run report to the knowledge actor, retrying while it is busy or unavailable. Returns `false` if the report
-/// was not accepted before the deadline, in which case it is dropped for now.
+/// Sends a run report to the knowledge actor, retrying while it is busy or unavailable. Fails if the report was not
+/// accepted before the deadline, in which case it is dropped for now.
 pub(crate) async fn report_outcome<F: Future<Output = Result<(), KnowledgeError>>>(
     conclusion: RunReport,
     conclude: impl Fn(RunReport) -> F,
-) -> bool {
+) -> Result<(), KnowledgeError> {
     let receipt_id = conclusion.receipt.receipt_id;
     let telling = async {
         loop {
@@ -46,17 +46,11 @@ pub(crate) async fn report_outcome<F: Future<Output = Result<(), KnowledgeError>
             }
         }
     };
-    match tokio::time::timeout(REPORT_DEADLINE, telling).await {
-        Ok(Ok(())) => true,
-        Ok(Err(error)) => {
-            warn!(%receipt_id, %error, "failed to record an outcome");
-            false
-        }
-        Err(_) => {
-            warn!(%receipt_id, "timed out waiting for an outcome to be acknowledged");
-            false
-        }
-    }
+    let Ok(told) = tokio::time::timeout(REPORT_DEADLINE, telling).await else {
+        warn!(%receipt_id, "timed out waiting for an outcome to be acknowledged");
+        return Err(KnowledgeError::Away);
+    };
+    told.inspect_err(|error| warn!(%receipt_id, %error, "failed to record an outcome"))
 }
 
 /// Retries a request while the knowledge actor is busy, and a limited number of times while it is unavailable. Returns
@@ -155,7 +149,9 @@ impl LeadShell {
                 if let Some(cost) = cost {
                     knowledge.count_cost(&report.receipt, cost);
                 }
-                let is_acknowledged = report_outcome(report, |report| knowledge.conclude(report)).await;
+                let is_acknowledged = report_outcome(report, |report| knowledge.conclude(report))
+                    .await
+                    .is_ok();
                 if !is_acknowledged {
                     metrics::report_dropped("run");
                 }

@@ -59,10 +59,14 @@ async fn number_of_scanned_receipts_is_limited() {
 fn replay_gives_up_after_repeated_failures() {
     let recorded = Recorded::begin();
     let mut tally = ReplayCounts::default();
+    let failed = Err(KnowledgeError::Away);
+    let deleted = Err(KnowledgeError::Refused {
+        detail: String::new(),
+    });
     for _ in 1..DROPPED_MAX {
-        assert!(tally.record(true) && tally.record(false));
+        assert!(tally.record(&Ok(())) && tally.record(&failed) && tally.record(&deleted));
     }
-    assert!(!tally.record(false));
+    assert!(!tally.record(&failed));
     let told = DROPPED_MAX - 1;
     recorded.check(&format!("anthill_supervisors_caught_up_conclusions_total {told}"));
     let given_up = format!("{{occasion=\"opening\"}} {DROPPED_MAX}");
