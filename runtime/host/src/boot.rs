@@ -140,7 +140,15 @@ pub fn socket_path(data_dir: &Path) -> io::Result<PathBuf> {
 
 /// Builds the model registry, with API keys from the environment.
 pub fn models(config: &Config, clock: Arc<dyn Clock>) -> Result<Arc<Registry>, UserError> {
-    let keys = Arc::new(config::key_from_environment);
+    models_with_keys(config, clock, Arc::new(config::key_from_environment))
+}
+
+/// Like [`models`], but with another source of API keys than the environment.
+pub fn models_with_keys(
+    config: &Config,
+    clock: Arc<dyn Clock>,
+    keys: KeyResolver,
+) -> Result<Arc<Registry>, UserError> {
     let registry = Registry::new(
         config.models.clone(),
         keys,

@@ -273,6 +273,19 @@ fn forecast_is_a_free_upper_bound_on_spending() {
 }
 
 #[test]
+fn forecast_needs_no_api_key() {
+    let case = Case::new(ModelServer::honest(), "single", "");
+    let plan = ["plan", "job.toml", "--config", "anthill.toml", "--json"];
+    let with_key = case.place.run(plan).json();
+    let config = case.place.read("anthill.toml");
+    let keyless = config.replace("providers.fake]", "providers.fake]\nkey_env = \"UNSET_KEY\"");
+    case.place.write("anthill.toml", keyless);
+    let without = case.place.run(plan);
+    assert!(without.stderr().contains("UNSET_KEY"), "{}", without.stderr());
+    assert_eq!(without.json(), with_key);
+}
+
+#[test]
 fn forecast_reports_unknown_plans_and_prices() {
     let case = Case::new(ModelServer::honest(), "auto", "");
     let told = case

@@ -1,8 +1,11 @@
 //! `anthill plan`: shows a job's plan and estimated cost without running it. If a daemon would run the job, the
 //! forecast uses its models, its prices and its limits for the caller's tenant.
 
+use std::sync::Arc;
+
 use anthill_actors::gate::Gate;
 use anthill_actors::planner::format_limits;
+use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::budget::{Amount, Usd};
@@ -91,8 +94,19 @@ async fn compute_forecast(setting: &CommandContext, mut spec: JobSpec) -> Result
     {
         crate::notices::notice(&format!("table: {line}"));
     }
+    let estimate =
+        |spec: &JobSpec, roles: &Roles| match forecast::forecast_job(spec, roles, &listing, &*models) {
+            Err(problem) if problem.code == &codes::KEY_MISSING => {
+                crate::notices::notice(&format!("warning: to run this job, {}", problem.message));
+                // A forecast reads prices and context windows, and sends no request.
+                let keys = Arc::new(|_: &str| Some("unused".to_owned()));
+                let priced = boot::models_with_keys(&setting.config, boot::clock(), keys)?;
+                forecast::forecast_job(spec, roles, &listing, &*priced)
+            }
+            forecast => forecast,
+        };
     if !has_choices(&spec, roles.bundle()) {
-        return Ok(forecast::forecast_job(&spec, &roles, &listing, &*models)?);
+        return Ok(estimate(&spec, &roles)?);
     }
     let policy = boot::policy(&setting.config)?.rules(roles.bundle());
     let policy = policy.map_err(|problem| UserError::new(&codes::POLICY_INVALID, problem))?;
@@ -125,7 +139,7 @@ async fn compute_forecast(setting: &CommandContext, mut spec: JobSpec) -> Result
         learned.stop().await?;
     }
     let job = job?;
-    let forecast = forecast::forecast_job(&job.spec, &job.roles(&roles)?, &listing, &*models)?;
+    let forecast = estimate(&job.spec, &job.roles(&roles)?)?;
     Ok(Forecast {
         choices: job.choices,
         ..forecast
