@@ -150,7 +150,7 @@ fn a_job_without_answers_is_scored_by_its_checks() {
     // A brief's checks measure word overlap, which the summary leaves out.
     assert!(!told.contains("  score  "), "{told}");
     let shown = place.run(["job", "show", id(&newest(&place))]).ok();
-    assert!(shown.contains(": rating by the bundle's checks"), "{shown}");
+    assert!(shown.contains(": word overlap with the question"), "{shown}");
     assert_eq!(newest(&place)["score"]["by"], "checks");
     // Work that is taken over was not scored again.
     let told = place.run(["run", "job.toml"]).ok();

@@ -269,6 +269,9 @@ fn daemon_requires_approvers_other_than_the_submitter() {
     terminal.wait_for("AH0510");
     assert!(terminal.screen().contains("other than the submitter"));
 
+    let shown = place.run(["job", "show", "job"]).ok();
+    assert!(shown.contains("an approver other than the submitter"), "{shown}");
+
     let id = waiting(place);
     assert!(
         place

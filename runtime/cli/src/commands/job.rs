@@ -332,7 +332,8 @@ fn show_summary(
         console.line(format!("  {head:<9}  {line}"))?;
     }
     if let Some(sums) = &job.score {
-        for line in Score::of(sums).lines() {
+        let is_brief = job.bundle.as_deref().is_none_or(|name| name == "brief");
+        for line in Score::of(sums).lines_for(is_brief) {
             let (head, rest) = line.split_at(9);
             console.line(format!("  {head}  {rest}"))?;
         }

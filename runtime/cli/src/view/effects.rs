@@ -86,6 +86,11 @@ impl Effects {
             fields.add("", [view::call::show_command(&view.row, call)]);
             fields.add("", commands.filter(|command| !command.contains(" --set ")));
         }
+        let is_served =
+            |view: &CallView| view.row.state == CallState::Waiting && view.row.submitter.is_some();
+        if self.calls.iter().any(is_served) {
+            fields.add("", ["approving needs an approver other than the submitter, unless `policy.self_approval` is set".to_owned()]);
+        }
         let more = self.counts.waiting.saturating_sub(WAITING_MAX as u64);
         if more > 0 {
             let list = call.command(&format!("approval list --job {job_id}"));

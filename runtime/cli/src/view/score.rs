@@ -111,8 +111,16 @@ impl Score {
 
     /// Formats the score and the effect of knowledge as lines, each with a label padded to nine characters.
     pub fn lines(&self) -> Vec<String> {
+        self.lines_for(false)
+    }
+
+    /// Like [`Self::lines`], for a job that may be a brief. A brief's checks measure word overlap.
+    pub(crate) fn lines_for(&self, is_brief: bool) -> Vec<String> {
         let measure = match self.by {
             ScoreSource::Answers => "agreement with the known answers, from 0 to 1",
+            ScoreSource::Checks if is_brief => {
+                "word overlap with the question, which is not a grade (see `anthill explain score`)"
+            }
             ScoreSource::Checks => "rating by the bundle's checks, from 0 to 1 (see `anthill explain score`)",
         };
         let first = format!("score    {}: {measure}", format_mean(&self.all));

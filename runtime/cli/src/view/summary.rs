@@ -360,7 +360,8 @@ fn describe_result(result: &ResultSummary) -> String {
         return "the job's output".to_owned();
     }
     if result.claims == 0 {
-        return "no passage was found that answers the question".to_owned();
+        let scope = if result.partial { " in what was read" } else { "" };
+        return format!("no passage was found{scope} that answers the question");
     }
     let claims = display::count_with_noun(result.claims, "claim");
     let sections = display::count_with_noun(result.sections, "section");

@@ -122,6 +122,13 @@ fn a_job_with_unread_documents_is_partial() {
 }
 
 #[test]
+fn an_empty_partial_brief_speaks_only_of_what_was_read() {
+    let describe = |status| describe_result(&ResultSummary::new(&Brief::default(), Vec::new(), status));
+    assert!(describe(JobStatus::Paused).contains("in what was read"));
+    assert!(!describe(JobStatus::Succeeded).contains("in what was read"));
+}
+
+#[test]
 fn files_over_the_limit_are_only_counted() {
     let mut names = vec!["a.md".to_owned(); FILES_SHOWN_MAX];
     assert_eq!(abbreviate_list(&names), names);
