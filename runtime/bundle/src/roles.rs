@@ -125,11 +125,16 @@ impl ReadyRole {
         })
     }
 
-    /// Validates an output against the role's contract. Returns no violations if that contract applies to the model's
-    /// response and not to the output, as in a role with a composer.
-    pub fn violations(&self, body: &[u8]) -> Vec<Violation> {
+    /// Returns the role's contract, unless it applies to the model's response and not to the output, as in a role with a
+    /// composer.
+    pub fn output_contract(&self) -> Option<&Contract> {
         let is_answer = self.spec.compose.is_none() && self.spec.answer.is_none();
-        let Some(contract) = self.contract.as_ref().filter(|_| is_answer) else {
+        self.contract.as_ref().filter(|_| is_answer)
+    }
+
+    /// Validates an output against [`Self::output_contract`].
+    pub fn violations(&self, body: &[u8]) -> Vec<Violation> {
+        let Some(contract) = self.output_contract() else {
             return Vec::new();
         };
         match serde_json::from_slice(body) {

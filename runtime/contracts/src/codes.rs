@@ -233,7 +233,7 @@ codes! {
     /// The file is not a valid knowledge snapshot.
     SNAPSHOT_INVALID = "AH0606", 2, "invalid knowledge snapshot", "export it again with `anthill knowledge export FILE`";
     /// A person's verdict was rejected.
-    VERDICT_REFUSED = "AH0607", 2, "the verdict was rejected", "see the message for which tasks accept a verdict";
+    VERDICT_REFUSED = "AH0607", 2, "the verdict was rejected", "change the task or the answer, as the message says";
     /// No such receipt.
     RECEIPT_NOT_FOUND = "AH0608", 6, "no such receipt", "use the receipt that recall returned, with an API key of the same tenant";
     /// The outcome cannot be recorded, because the node that issued its receipt is unavailable.

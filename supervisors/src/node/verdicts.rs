@@ -126,7 +126,7 @@ impl Node {
         let roles = bundles.load_roles(spec.as_deref(), store).await?;
         let tasks = store.tasks(receipt.job_id).await?;
         let task = tasks.iter().find(|task| task.task_id == receipt.task_id);
-        let contract = task.and_then(|task| roles.get(task.role.as_ref()?)?.contract(false));
+        let contract = task.and_then(|task| roles.get(task.role.as_ref()?)?.output_contract());
         contract.map_or(Ok(()), |contract| {
             right_answer::check(&contract.schema.schema, answer).map_err(|message| verdict_error(&message))
         })

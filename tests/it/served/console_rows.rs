@@ -154,10 +154,38 @@ fn an_answer_that_the_role_cannot_give_is_rejected_on_every_route() {
     assert!(page.contains("expected one of cards, other"), "{page}");
     let teach = "run b --rows t.csv --expected team=known --teach --fresh --out out --model fake/m";
     let told = place.run(teach.split(' ')).stderr();
-    assert!(told.contains("`--teach` failed for 1 row"), "{told}");
+    assert!(told.contains("failed for 1 row; the first, `row 1`"), "{told}");
 
     let lessons = || place.run(["knowledge", "list", "--json"]).ok();
     assert!(!lessons().contains("Right answer"), "{}", lessons());
     verdict("Cards").ok();
     assert!(lessons().contains("Right answer for a similar task: Cards"));
+}
+
+#[test]
+fn later_run_keeps_answers_as_people_spell_them() {
+    let console = Console::start("My PIN is blocked.,cards\nHello.,other\n");
+    let place = &console.served.place;
+    place
+        .run([
+            "job",
+            "verdict",
+            "b",
+            "row 1",
+            "bad",
+            "--answer",
+            "Cards",
+            "--comment",
+            "It has a PIN.",
+        ])
+        .ok();
+    place.write("fixed.csv", "text,team,urgent,days\nHello.,other,yes,1\n");
+    place.run(["job", "correct", "b", "fixed.csv"]).ok();
+    let calls = console.model.calls().len();
+    let output = console.run();
+    assert!(
+        output.contains("blocked.,cards,cards,false,1,") && output.contains("Hello.,other,other,true,1,"),
+        "{output}"
+    );
+    assert_eq!(console.model.calls().len(), calls);
 }

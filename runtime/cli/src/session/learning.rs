@@ -75,25 +75,30 @@ pub(super) async fn teach(place: &JobBackend, job_id: JobId) -> Result<String, U
         let verdicts = batch
             .rows
             .iter()
-            .filter_map(|row| row_verdict(&batch.layout, row));
-        let judging = verdicts.map(|(job_id, verdict)| place.control.judge(job_id, verdict));
+            .filter_map(|row| Some((&row.label, row_verdict(&batch.layout, row)?)));
+        let judging = verdicts.map(|(label, (job_id, verdict))| async move {
+            (label, place.control.judge(job_id, verdict).await)
+        });
         let judged: Vec<_> = stream::iter(judging)
             .buffered(CONCURRENT_VERDICTS)
             .collect()
             .await;
-        for outcome in judged {
+        for (label, outcome) in judged {
             match outcome {
                 Ok(response) => {
                     rated += 1;
                     answers += u64::from(response.lessons.iter().any(|lesson| !lesson.revoked));
                 }
-                Err(problem) => problems.push(problem),
+                Err(problem) => problems.push((label.clone(), problem)),
             }
         }
     }
-    if let Some(first) = problems.first() {
+    if let Some((label, first)) = problems.first() {
         let rows = display::count_with_noun(problems.len() as u64, "row");
-        let message = format!("`--teach` failed for {rows}; the first: {}", first.message);
+        let message = format!(
+            "`--teach` failed for {rows}; the first, `{label}`: {}",
+            first.message
+        );
         return Err(UserError::new(first.code, message));
     }
     Ok(format!(

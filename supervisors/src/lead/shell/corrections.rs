@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anthill_actors::step_agent::AgentPorts;
+use anthill_bundle::right_answer;
 use anthill_contracts::id::TaskId;
-use anthill_contracts::job::rows::{OutputField, parse_correction};
+use anthill_contracts::job::rows::OutputField;
 use anthill_contracts::ports::store::Memo;
 use serde_json::Value;
 
@@ -28,7 +29,11 @@ impl Corrections {
                 .correction(&lookup.spec.tenant, memo.task_id)
                 .await?;
             let earlier = ports.store.blob(memo.output).await.ok()?;
-            let body = apply(&correction, fields, earlier.bytes())?;
+            let schema = role
+                .contract(false)
+                .map_or(&Value::Null, |contract| &contract.schema.schema);
+            let values = right_answer::values(schema, &correction)?;
+            let body = apply(values, fields, earlier.bytes())?;
             role.violations(&body).is_empty().then_some(body)
         };
         if let Some(body) = correcting.await {
@@ -47,15 +52,19 @@ impl Corrections {
     }
 }
 
-/// Applies a correction as `job correct` writes it.
-fn apply(correction: &str, fields: &[OutputField], earlier: &[u8]) -> Option<Vec<u8>> {
+/// Sets the corrected fields of a result. Text takes the type of the value that it replaces.
+fn apply(values: Vec<(String, Value)>, fields: &[OutputField], earlier: &[u8]) -> Option<Vec<u8>> {
     let mut result: Value = serde_json::from_slice(earlier).unwrap_or_default();
-    for (name, text) in parse_correction(correction)? {
+    for (name, corrected) in values {
+        let text = corrected
+            .as_str()
+            .map_or_else(|| corrected.to_string(), str::to_owned);
         let Some(key) = &fields.iter().find(|field| field.name() == name)?.key else {
             return Some(text.into_bytes());
         };
         let value = result.as_object_mut()?.entry(key).or_insert(Value::Null);
         *value = match value {
+            _ if !corrected.is_string() => corrected,
             Value::Null if text.is_empty() => Value::Null,
             Value::String(_) | Value::Null => Value::String(text),
             Value::Bool(_) => Value::Bool(text.to_lowercase().parse().ok()?),

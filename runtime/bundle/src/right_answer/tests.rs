@@ -1,0 +1,199 @@
+use serde_json::json;
+
+use super::*;
+
+/// Returns an object with these properties, all required except `days`.
+fn object(properties: &Value) -> Value {
+    let names = properties.as_object().expect("an object").keys();
+    let required: Vec<_> = names.filter(|name| *name != "days").collect();
+    json!({ "properties": properties, "required": required, "$defs": { "q": { "enum": ["accounts"] } } })
+}
+
+/// Each rejected answer comes with a part of its message.
+#[track_caller]
+fn judge(properties: &Value, accepted: &[&str], rejected: &[(&str, &str)]) {
+    let schema = object(properties);
+    for answer in accepted {
+        assert_eq!(check(&schema, answer), Ok(()), "{answer}");
+    }
+    for (answer, part) in rejected {
+        let message = check(&schema, answer).expect_err(answer);
+        assert!(message.contains(part), "{answer}: {message}");
+    }
+}
+
+#[test]
+fn a_role_with_only_listed_values_needs_one_of_them() {
+    judge(
+        &json!({ "queue": { "enum": ["accounts", "Bills, refunds", "账户", "card_arrival"] } }),
+        &[
+            " Accounts\n",
+            "It goes to accounts.",
+            "queue: bills, refunds",
+            r#"queue = "ACCOUNTS""#,
+            r#"{"queue": "accounts"}"#,
+            "应该是账户",
+            "card arrival",
+        ],
+        &[
+            ("acounts", "did you mean `accounts`?"),
+            ("legal", "`legal` as `queue`: expected one of accounts, "),
+            ("accounts_old", "as `queue`"),
+            ("queue=legal", "`legal` as `queue`"),
+            (r#"queue = "old accounts""#, "`old accounts`"),
+            (r#"queue = """#, "as `queue`"),
+            (r#"{"qeue": "accounts"}"#, "no field `qeue`"),
+            (r#"{"queue": 1}"#, "`1` as `queue`"),
+        ],
+    );
+}
+
+#[test]
+fn beside_free_text_only_typos_and_named_fields_are_rejected() {
+    judge(
+        &json!({
+            "queue": { "enum": ["accounts", "card"] },
+            "reason": { "type": "string" },
+            "tags": { "type": "array", "items": { "enum": ["refund", "a, b"] } },
+        }),
+        &[
+            "The customer cannot sign in.",
+            "cart",
+            "lost password, account",
+            "reason: lost card, account",
+            r#"reason = "x, queue: legal", tags = "refund|refund""#,
+            r#"{"tags": ["a, b"], "note": {"a": 1, "queue": 2}}"#,
+            r#"tags = """#,
+        ],
+        &[
+            ("Acounts.", "as `queue`"),
+            ("acounts (double charge)", "`acounts` as `queue`"),
+            ("card, refnud", "as `tags`"),
+            ("queue: legal, reason: not card", "`legal` as `queue`"),
+            (r#"reason = "card";queue = "legal""#, "`legal` as `queue`"),
+            (
+                r#"{"note": 1, "queue": "legal", "reason": "card"}"#,
+                "`legal` as `queue`",
+            ),
+            (r#"{"tags": ["refund", "x"]}"#, "`x` as `tags`"),
+        ],
+    );
+}
+
+#[test]
+fn numbers_and_booleans_may_be_written_as_people_write_them() {
+    judge(
+        &json!({ "is_spam": { "type": "boolean" }, "days": { "type": "integer", "maximum": 20 } }),
+        &[
+            "No",
+            "Y",
+            "Answer: not spam",
+            "about 12",
+            "three",
+            r#"is_spam = "yes", days = "2""#,
+            r#"{"days": null}"#,
+        ],
+        &[
+            ("flase", "expected one of true, false"),
+            ("is_spam: maybe", "`maybe` as `is_spam`"),
+            (r#"is_spam = "spam""#, "expected one of true, false"),
+            ("days: soon, is_spam: 1", "`soon` as `days`"),
+            (r#"days = "2.5""#, "a whole number up to 20"),
+            ("days = 21", "a whole number up to 20"),
+        ],
+    );
+}
+
+#[test]
+fn references_and_nullable_fields_are_checked() {
+    judge(
+        &json!({
+            "queue": { "anyOf": [{ "$ref": "#/$defs/q" }, { "type": "null" }] },
+            "count": { "type": ["integer", "null"] },
+            "again": { "$ref": "#/properties/again" },
+        }),
+        &[r#"queue = "null""#, "count: null", "again: anything"],
+        &[
+            ("queue: legal", "one of accounts"),
+            ("count: soon", "a whole number"),
+        ],
+    );
+}
+
+#[test]
+fn an_output_without_fields_is_one_field() {
+    assert_eq!(check(&json!({ "type": "object" }), "{anything: é"), Ok(()));
+    assert!(check(&json!({ "enum": ["up", "down"] }), "left").is_err());
+    let text = values(&Value::Null, r#"output = "a (b)" (why)"#);
+    assert_eq!(text, Some(vec![("output".to_owned(), json!("a (b)"))]));
+}
+
+#[test]
+fn only_clear_values_replace_a_result() {
+    let mut properties = json!({ "queue": { "enum": ["accounts", "card"] }, "days": { "type": "number" }, "urgent": { "type": "boolean" } });
+    let read = |properties: &Value, text| {
+        let values = values(&object(properties), text)?;
+        Some(Value::Object(values.into_iter().collect()))
+    };
+    for text in [
+        "Accounts",
+        "accounts (no, queue: card is wrong)",
+        "queue = accounts",
+        r#"{"queue": "ACCOUNTS"}"#,
+    ] {
+        assert_eq!(
+            read(&properties, text),
+            Some(json!({ "queue": "accounts" })),
+            "{text}"
+        );
+    }
+    assert_eq!(
+        read(&properties, r#"urgent = "yes"; days: 2.5"#),
+        Some(json!({ "urgent": true, "days": 2.5 }))
+    );
+    for text in [
+        "not accounts",
+        "accounts, card",
+        "1",
+        "days: 1,000",
+        "queue: card, but ask first",
+    ] {
+        assert_eq!(read(&properties, text), None, "{text}");
+    }
+    properties["reason"] = json!({ "type": "string" });
+    for text in ["accounts", "reason: lost"] {
+        assert_eq!(read(&properties, text), None, "{text}");
+    }
+    assert_eq!(
+        read(&properties, r#"reason = "12""#),
+        Some(json!({ "reason": "12" }))
+    );
+}
+
+mod fuzz {
+    use anthill_kit::mutation::mutated;
+
+    use super::*;
+
+    /// No answer causes a panic, and quoted text is read unchanged.
+    #[test]
+    fn corrections() {
+        let schema = object(
+            &json!({ "queue": { "enum": ["accounts"] }, "days": { "type": "integer" }, "reason": {} }),
+        );
+        let samples = [
+            r#"{"queue": "accounts", "a": [1]}"#,
+            "Grüße, days: 2; queue = accounts (a, b)",
+        ];
+        bolero::check!().with_max_len(600).for_each(|bytes: &[u8]| {
+            let text = mutated(&samples, bytes);
+            drop((check(&schema, &text), values(&schema, &text)));
+            let answer = format!("reason = {}", json!(text));
+            assert_eq!(check(&schema, &answer), Ok(()));
+            assert_eq!(
+                values(&schema, &format!("{answer} (why)")),
+                Some(vec![("reason".to_owned(), json!(text))])
+            );
+        });
+    }
+}
