@@ -109,7 +109,7 @@ def test_an_approval_shows_its_table_row(daemon, page):
             {"tool_calls": [call("pay", amount=80)]},
         ]
     )
-    command = "run desk --rows t.csv --role lead --key id --model scripted/script"
+    command = "run desk --rows t.csv --key id --model scripted/script"
     paused = daemon.start().run(*command.split())
     assert paused.returncode == 3, paused.stderr
     sign_in(page, f"{daemon.url}/console/", daemon.admin)

@@ -33,7 +33,15 @@ pub fn check(schema: &Value, answer: &str) -> Result<(), String> {
     {
         return Ok(());
     }
-    let listed = fields.iter().max_by_key(|field| field.choices.len());
+    // A word is most likely meant for the field with the most listed words.
+    let words = |field: &&Field<'_>| {
+        field
+            .choices
+            .iter()
+            .filter(|choice| choice.value().is_string())
+            .count()
+    };
+    let listed = fields.iter().max_by_key(words);
     listed.map_or(Ok(()), |field| Err(field.reject(answer)))
 }
 

@@ -1,3 +1,5 @@
+//! Tests of which answers are accepted, and which of them replace a row's result.
+
 use serde_json::json;
 
 use super::*;
