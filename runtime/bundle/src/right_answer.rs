@@ -5,6 +5,8 @@
 
 mod field;
 
+use std::iter::once;
+
 use anthill_contracts::job::table::TableCell;
 use serde_json::Value;
 
@@ -20,7 +22,9 @@ pub fn check(schema: &Value, answer: &str) -> Result<(), String> {
         let text = &statement.text;
         match statement.field {
             Some(field) if statement.is_quoted => field.check_value(text)?,
-            Some(field) if !field.may_be_meant_by(text) => return Err(field.reject(text)),
+            Some(field) if !field.may_be_meant_by(text) || field.is_mistyped(text) => {
+                return Err(field.reject(text));
+            }
             Some(_) => {}
             None => check_spelling(&fields, text, answer)?,
         }
@@ -57,17 +61,30 @@ pub fn values(schema: &Value, correction: &str) -> Option<Vec<(String, Value)>> 
                 .filter(|field| field.is_free() || field.read(text).is_some());
             possible.next().filter(|_| possible.next().is_none())
         })?;
-        let verbatim = statement.is_quoted.then(|| text.as_str().into());
-        Some((field.name.to_owned(), field.read(text).or(verbatim)?))
+        let literal = if statement.is_quoted {
+            Some(text.as_str().into())
+        } else {
+            (statement.field.is_some() && field.may_be_empty && text.trim() == "null").then_some(Value::Null)
+        };
+        Some((field.name.to_owned(), field.read(text).or(literal)?))
     };
-    // A verdict's comment follows its answer in parentheses.
-    let comments = correction
-        .match_indices(" (")
-        .filter(|_| correction.ends_with(')'));
-    let ends = comments.map(|(at, _)| at).chain([correction.len()]);
+    // The longest reading comes first, because a listed value may itself end in parentheses.
+    let comments = correction.rmatch_indices(" (").map(|(at, _)| at);
+    let ends = once(correction.len()).chain(comments.filter(|at| may_be_comment(&correction[*at..])));
     ends.filter_map(|end| parse(&fields, &correction[..end]).ok())
         .filter_map(|statements| statements.iter().map(read).collect::<Option<Vec<_>>>())
         .find(|values| !values.is_empty())
+}
+
+/// Whether `tail` may be a verdict's comment, which follows its answer in parentheses. It is not if its parenthesis closes
+/// before another one opens, because the answer may continue between the two.
+fn may_be_comment(tail: &str) -> bool {
+    let mut depth = 0;
+    let closed = tail.find(|letter| {
+        depth += i32::from(letter == '(') - i32::from(letter == ')');
+        letter == ')' && depth == 0
+    });
+    tail.ends_with(')') && closed.is_none_or(|at| !tail[at..].contains(" ("))
 }
 
 /// A field's value, or text that names no field.
@@ -166,6 +183,12 @@ fn split_name<'a, 't>(
 
 /// Fails if `text` consists of allowed values and one mistyped value, for a field that `answer` does not otherwise state.
 fn check_spelling(fields: &[Field<'_>], text: &str, answer: &str) -> Result<(), String> {
+    if let Some(field) = fields
+        .iter()
+        .find(|field| text.contains(" (") && field.is_mistyped(text))
+    {
+        return Err(field.reject(text));
+    }
     let (text, _remark) = text.split_once(" (").unwrap_or((text, ""));
     let unknown: Vec<&str> = text
         .split(SEPARATORS)
@@ -175,9 +198,9 @@ fn check_spelling(fields: &[Field<'_>], text: &str, answer: &str) -> Result<(), 
     let [part] = unknown[..] else {
         return Ok(());
     };
-    let mistyped = fields.iter().find(|field| {
-        !field.has_choice_in(answer) && field.choices.iter().any(|choice| is_typo(part, choice.text()))
-    });
+    let mistyped = fields
+        .iter()
+        .find(|field| !field.has_choice_in(answer) && field.is_mistyped(part));
     mistyped.map_or(Ok(()), |field| Err(field.reject(part)))
 }
 

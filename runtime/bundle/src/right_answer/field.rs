@@ -20,7 +20,7 @@ pub(super) struct Field<'a> {
     schema: &'a Value,
     /// The JSON Schema type other than `null`, or an empty string if there is not exactly one.
     kind: &'a str,
-    may_be_empty: bool,
+    pub(super) may_be_empty: bool,
 }
 
 impl<'a> Field<'a> {
@@ -124,6 +124,15 @@ impl<'a> Field<'a> {
         };
         let rejected = items.iter().find(|item| self.choice(item.text()).is_none());
         rejected.map_or(Ok(()), |item| Err(self.reject(item.text())))
+    }
+
+    /// Whether `text` is not an allowed value, but is one typo away from one.
+    pub(super) fn is_mistyped(&self, text: &str) -> bool {
+        self.choice(text).is_none()
+            && self
+                .choices
+                .iter()
+                .any(|choice| is_typo(text.trim(), choice.text()))
     }
 
     pub(super) fn has_choice_in(&self, prose: &str) -> bool {

@@ -172,6 +172,46 @@ fn only_clear_values_replace_a_result() {
     );
 }
 
+#[test]
+fn a_correction_is_read_whole_or_not_at_all() {
+    let properties = json!({
+        "queue": { "enum": ["Billing", "Billing (refund)"] },
+        "boxes": { "enum": [1, 1000] },
+        "days": { "type": ["integer", "null"] },
+    });
+    let billing = json!({ "queue": "Billing" });
+    let refund = json!({ "queue": "Billing (refund)" });
+    let misread: Vec<_> = [
+        ("Billing (refund)", &refund),
+        ("Billing (refund) (why)", &refund),
+        (r#"queue = "Billing (refund)" (why)"#, &refund),
+        ("Billing (see (a), then (b))", &billing),
+        ("Billing (1) paid, 2) sent)", &billing),
+        ("Billing (sorry :()", &billing),
+        ("queue: Billing (paid twice), days: 2 (why)", &Value::Null),
+        ("boxes: 1,000", &Value::Null),
+        ("queue: null", &Value::Null),
+        (
+            r#"{"queue": "Billing", "days": null }"#,
+            &json!({ "queue": "Billing", "days": null }),
+        ),
+    ]
+    .into_iter()
+    .filter(|(text, expected)| {
+        let values = values(&object(&properties), text);
+        values.map_or(Value::Null, |values| values.into_iter().collect()) != **expected
+    })
+    .map(|(text, _)| text)
+    .collect();
+    assert!(misread.is_empty(), "{misread:#?}");
+    let hint = "did you mean `Billing (refund)`?";
+    judge(
+        &properties,
+        &["Billing (refund)", "Billing (paid twice)"],
+        &[("Billing (refnud)", hint), ("queue: Billing (refnud)", hint)],
+    );
+}
+
 mod fuzz {
     use anthill_kit::mutation::mutated;
 

@@ -141,6 +141,8 @@ impl TableCell {
                     Some(Value::Bool(truth)) => {
                         if truth { ["yes", "1"] } else { ["no", "0"] }.contains(&theirs.as_str())
                     }
+                    // The comma in `1,000` separates thousands, so it is not the integer 1.
+                    Some(Value::Number(number)) if !number.is_f64() && theirs.ends_with(",000") => false,
                     Some(Value::Number(number)) => number.as_f64() == theirs.replace(',', ".").parse().ok(),
                     value => value.is_some() && value == json(&theirs),
                 }
