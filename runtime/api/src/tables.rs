@@ -1,5 +1,7 @@
 //! Routes for the results of a job over a table.
 
+use std::collections::BTreeMap;
+
 use anthill_contracts::job::rows::BatchResults;
 use anthill_contracts::job::table::TableFormat;
 use anthill_contracts::ports::identity::CallerRole;
@@ -34,6 +36,8 @@ struct TableQuery {
 struct TaskCorrection {
     /// The right answer, followed by any comment in parentheses; null if there is none.
     answer: Option<String>,
+    /// The text that the answer gives to each output field. Empty if the answer is prose.
+    fields: BTreeMap<String, String>,
 }
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -76,8 +80,13 @@ async fn correction(
     session: CallerSession,
     InPath(at): InPath<TaskPath>,
 ) -> Result<Json<TaskCorrection>, Problem> {
-    let answer = session.services.jobs.correction(at.job_id, at.task_id).await?;
-    Ok(Json(TaskCorrection { answer }))
+    let jobs = &session.services.jobs;
+    let answer = jobs.correction(at.job_id, at.task_id).await?;
+    let fields = match answer.clone() {
+        Some(answer) => jobs.corrected_fields(at.job_id, at.task_id, answer).await?,
+        None => BTreeMap::new(),
+    };
+    Ok(Json(TaskCorrection { answer, fields }))
 }
 
 async fn table(

@@ -7,7 +7,7 @@ use std::fmt;
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
-use anthill_contracts::job::rows::{BatchResults, RowResult, parse_correction};
+use anthill_contracts::job::rows::{BatchResults, RowResult};
 use anthill_contracts::job::task::TaskStatus;
 use maud::{Markup, html};
 use serde_json::{Value, json};
@@ -74,15 +74,14 @@ pub(crate) async fn form(
     row: &RowResult,
 ) -> Result<Markup, UserError> {
     let earlier = earlier_correction(&visit.api, row).await?;
-    let saved = earlier.as_deref().and_then(parse_correction).unwrap_or_default();
     let fields = html! {
         input type="hidden" name="row" value=(visit.query.get("row"));
         @for (index, (field, cell)) in batch.layout.fields.iter().zip(&row.output).enumerate() {
             @let name = format!("field{index}");
-            @let value = saved.iter().find(|(own, _)| *own == field.name()).map_or(cell.text(), |(_, text)| text);
+            @let value = earlier["fields"][field.name()].as_str().unwrap_or(cell.text());
             @let choices = choices(batch, row, index);
             @if !choices.is_empty() {
-                @let unlisted = Some(cell.text()).filter(|text| !choices.contains(text));
+                @let unlisted: BTreeSet<_> = [cell.text(), value].into_iter().filter(|text| !choices.contains(text)).collect();
                 (select(field.name(), &name, value, unlisted.into_iter().chain(choices).map(|choice| (choice, choice))))
             } @else if sample(batch, row, index).is_number() {
                 label { (field.name()) input type="number" step="any" name=(name) value=(value); }
@@ -90,24 +89,24 @@ pub(crate) async fn form(
                 label { (field.name()) textarea name=(name) rows="2" { (value) } }
             }
         }
+        @if let Some(answer) = earlier["answer"].as_str() { p.muted { "Saving replaces the earlier answer: " (answer) } }
         p.muted { "The next run has your answer. This job's table keeps the agent's." }
         div.answers {
             button.primary { "Save the correction" }
             a.button href={ (visit.link_with_query(&visit.path, &[("row", "")])) "#" (visit.query.get("row")) } { "Close" }
-            @if earlier.is_some() { (badge("corrected")) }
+            @if earlier["answer"].is_string() { (badge("corrected")) }
         }
     };
     Ok(visit.form(&format!("jobs/{job_id}/correct"), fields))
 }
 
-async fn earlier_correction(api: &Api, row: &RowResult) -> Result<Option<String>, UserError> {
+/// Returns the `answer` that a person gave for a row, and the `fields` that it sets.
+async fn earlier_correction(api: &Api, row: &RowResult) -> Result<Value, UserError> {
     let Some((job_id, task_id)) = row.task else {
-        return Ok(None);
+        return Ok(Value::Null);
     };
-    let response: Value = api
-        .get(&format!("jobs/{job_id}/tasks/{task_id}/correction"), &[])
-        .await?;
-    Ok(response["answer"].as_str().map(str::to_owned))
+    api.get(&format!("jobs/{job_id}/tasks/{task_id}/correction"), &[])
+        .await
 }
 
 /// Records the fields that a form has changed. Returns the page to show next, and its notice.
@@ -130,7 +129,7 @@ pub(crate) async fn record(
             changes.push(format!("{} = {}", field.name(), json!(text)));
         }
     }
-    if changes.is_empty() && earlier_correction(api, row).await?.is_none() {
+    if changes.is_empty() && earlier_correction(api, row).await?["answer"].is_null() {
         return Err(invalid_request(
             "every field has the agent's answer: change at least one",
         ));

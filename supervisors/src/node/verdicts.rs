@@ -4,12 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_bundle::right_answer;
+use anthill_bundle::roles::ReadyRole;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::spec::RoutingSpec;
 use anthill_contracts::job::step::StepKind;
+use anthill_contracts::job::table::TableCell;
 use anthill_contracts::knowledge::external::RunVerdict;
 use anthill_contracts::knowledge::signal::{Receipt, worker_receipt};
 use anthill_contracts::knowledge::verdict::{JobVerdict, VerdictResponse, lesson_text};
@@ -18,6 +20,7 @@ use anthill_contracts::ports::model::ModelReply;
 use anthill_contracts::ports::store::{Store, StoreError};
 use anthill_knowledge::VerdictContext;
 use futures::{StreamExt as _, stream};
+use serde_json::Value;
 
 use super::Node;
 
@@ -114,6 +117,28 @@ impl Node {
         Ok(response)
     }
 
+    /// Returns the text that a correction gives to each output field of a task, as the next run of its table reads it.
+    pub async fn corrected_fields(
+        &self,
+        store: &dyn Store,
+        job_id: JobId,
+        task_id: TaskId,
+        correction: &str,
+    ) -> Result<BTreeMap<String, String>, UserError> {
+        let read = |role: &ReadyRole| {
+            let schema = role
+                .contract(false)
+                .map_or(&Value::Null, |contract| &contract.schema.schema);
+            right_answer::values(schema, correction)
+        };
+        let values = self.with_role(store, job_id, task_id, read).await?;
+        let texts = values
+            .into_iter()
+            .flatten()
+            .map(|(name, value)| (name, TableCell::from(value).text().to_owned()));
+        Ok(texts.collect())
+    }
+
     /// Fails if the role of a receipt's task could never give `answer`.
     async fn check_answer(
         &self,
@@ -121,15 +146,28 @@ impl Node {
         receipt: &Receipt,
         answer: &str,
     ) -> Result<(), UserError> {
-        let spec = store.spec(receipt.job_id).await?;
+        let check =
+            |role: &ReadyRole| right_answer::check(&role.output_contract()?.schema.schema, answer).err();
+        let problem = self
+            .with_role(store, receipt.job_id, receipt.task_id, check)
+            .await?;
+        problem.map_or(Ok(()), |message| Err(verdict_error(&message)))
+    }
+
+    /// Applies `read` to a task's role, if it has one.
+    async fn with_role<T>(
+        &self,
+        store: &dyn Store,
+        job_id: JobId,
+        task_id: TaskId,
+        read: impl FnOnce(&ReadyRole) -> Option<T>,
+    ) -> Result<Option<T>, UserError> {
+        let spec = store.spec(job_id).await?;
         let bundles = &self.services.ports.bundles;
         let roles = bundles.load_roles(spec.as_deref(), store).await?;
-        let tasks = store.tasks(receipt.job_id).await?;
-        let task = tasks.iter().find(|task| task.task_id == receipt.task_id);
-        let contract = task.and_then(|task| roles.get(task.role.as_ref()?)?.output_contract());
-        contract.map_or(Ok(()), |contract| {
-            right_answer::check(&contract.schema.schema, answer).map_err(|message| verdict_error(&message))
-        })
+        let tasks = store.tasks(job_id).await?;
+        let task = tasks.iter().find(|task| task.task_id == task_id);
+        Ok(task.and_then(|task| read(roles.get(task.role.as_ref()?)?)))
     }
 
     /// Prevents the response cache from serving these tasks' model replies again. This covers replies that the tasks added to

@@ -20,6 +20,10 @@ struct Console {
 impl Console {
     /// Runs these rows. Those with `garbled` fail.
     fn start(rows: &str) -> Self {
+        Self::with_role(ROLE, rows)
+    }
+
+    fn with_role(role: &str, rows: &str) -> Self {
         let model = ModelServer::start(|call| {
             if call.user().contains("garbled") {
                 return call.says("I cannot.");
@@ -28,7 +32,7 @@ impl Console {
         });
         let place = Workplace::default();
         place.write("b/bundle.toml", "name = 'b'");
-        place.write("b/roles/rate.md", ROLE);
+        place.write("b/roles/rate.md", role);
         place.write("t.csv", format!("text,known\n{rows}"));
         let served = Served::start_in(place, &model.config(Protocol::Openai, "[serve.bundles]\nb = 'b'"));
         let (_, port) = served.http.rsplit_once(':').expect("a port");
@@ -188,4 +192,62 @@ fn later_run_keeps_answers_as_people_spell_them() {
         "{output}"
     );
     assert_eq!(console.model.calls().len(), calls);
+}
+
+#[test]
+fn the_form_starts_from_a_verdict_however_it_is_spelled() {
+    let console = Console::start("My PIN is blocked.,cards\n");
+    let form = |answer| {
+        let verdict = ["job", "verdict", "b", "row 1", "bad", "--answer", answer];
+        console.served.place.run(verdict).ok();
+        console.page("row=0-0")
+    };
+    for (answer, selected) in [
+        ("Cards", "cards"),
+        (r#"{"team": "CARDS"}"#, "cards"),
+        (r#"urgent = "yes""#, "true"),
+        ("team: cards (lost), urgent: yes (locked out)", "other"),
+        ("It is about cards.", "other"),
+    ] {
+        let page = form(answer);
+        assert!(
+            page.contains(&format!("value=\"{selected}\" selected")),
+            "{answer}: {page}"
+        );
+    }
+    assert!(
+        console
+            .page("row=0-0")
+            .contains("replaces the earlier answer: It is about cards.")
+    );
+}
+
+#[test]
+fn a_field_can_be_corrected_to_null() {
+    let role = ROLE.replace("boolean", "{type: [boolean, 'null']}");
+    let console = Console::with_role(&role, "My PIN is blocked.,cards\n");
+    let answer = r#"{"team": "cards", "urgent": null}"#;
+    let verdict = ["job", "verdict", "b", "row 1", "bad", "--answer", answer];
+    console.served.place.run(verdict).ok();
+    let page = console.page("row=0-0");
+    assert!(
+        page.contains("name=\"field1\"><option value=\"\" selected"),
+        "{page}"
+    );
+    let output = console.run();
+    assert!(output.contains("blocked.,cards,cards,,1,"), "{output}");
+}
+
+#[test]
+fn teach_rates_the_rows_after_a_rejected_one() {
+    let console = Console::start("My PIN is blocked.,crads\nI lost my wallet.,cards\n");
+    let place = &console.served.place;
+    let teach = "run b --rows t.csv --expected team=known --teach --fresh --out taught --model fake/m";
+    assert_eq!(place.run(teach.split(' ')).exit(), Some(2));
+    assert!(place.read("taught/b.csv").contains("I lost my wallet."));
+    let lessons = place.run(["knowledge", "list", "--json"]).ok();
+    assert!(
+        lessons.contains("Right answer") && !lessons.contains("crads"),
+        "{lessons}"
+    );
 }

@@ -72,20 +72,6 @@ fn text_or_number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<S
     Ok(value.map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
 }
 
-/// Splits a correction of the form `name = "text", other = "text"` into its fields. Ignores what follows the last one.
-pub fn parse_correction(mut correction: &str) -> Option<Vec<(&str, String)>> {
-    let mut fields = Vec::new();
-    loop {
-        let (name, rest) = correction.split_once(" = ")?;
-        let mut texts = serde_json::Deserializer::from_str(rest).into_iter::<String>();
-        fields.push((name, texts.next()?.ok()?));
-        match rest[texts.byte_offset()..].strip_prefix(", ") {
-            Some(more) => correction = more,
-            None => return Some(fields),
-        }
-    }
-}
-
 /// The path of a table, or a table with its settings.
 #[derive(JsonSchema)]
 #[serde(untagged)]

@@ -7,6 +7,7 @@
 //!
 //! Errors are user-facing. Their codes indicate what to do, and are the same on both sides of a network.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -250,6 +251,16 @@ pub trait JobReads: Send + Sync {
     /// Returns the answer that a person gave in a verdict on one of the job's tasks, unless it was withdrawn or revoked.
     fn correction(&self, _job_id: JobId, _task_id: TaskId) -> PortFuture<'_, Option<String>> {
         Box::pin(async { Ok(None) })
+    }
+
+    /// Returns the text that a correction gives to each output field of a task. It is empty if the correction is prose.
+    fn corrected_fields(
+        &self,
+        _job_id: JobId,
+        _task_id: TaskId,
+        _correction: String,
+    ) -> PortFuture<'_, BTreeMap<String, String>> {
+        Box::pin(async { Ok(BTreeMap::new()) })
     }
 
     /// Returns the task restarts of the job and of its child jobs.
@@ -552,8 +563,8 @@ pub trait JobAdmission: Send + Sync {
 
     /// Returns the tenants that have a job queue, each with the number of jobs that may wait in it once
     /// [`Self::jobs_max`] is reached.
-    fn queues(&self) -> std::collections::BTreeMap<TenantId, usize> {
-        std::collections::BTreeMap::new()
+    fn queues(&self) -> BTreeMap<TenantId, usize> {
+        BTreeMap::new()
     }
 }
 

@@ -1,5 +1,6 @@
 //! The [`JobReads`] implementation, limited to the jobs that one caller may see.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use anthill_contracts::digest::{Blob, Digest};
@@ -91,6 +92,24 @@ impl JobReads for CallerJobReads {
 
     fn correction(&self, job_id: JobId, task_id: TaskId) -> PortFuture<'_, Option<String>> {
         Box::pin(super::lessons::correction(&self.0, job_id, task_id))
+    }
+
+    fn corrected_fields(
+        &self,
+        job_id: JobId,
+        task_id: TaskId,
+        correction: String,
+    ) -> PortFuture<'_, BTreeMap<String, String>> {
+        Box::pin(async move {
+            let job = self.0.authorize(job_id).await?;
+            let LeadProcess::Local(shared) = job.leads() else {
+                return Ok(BTreeMap::new());
+            };
+            shared
+                .node
+                .corrected_fields(&*shared.store, job_id, task_id, &correction)
+                .await
+        })
     }
 
     fn restarts(&self, job_id: JobId) -> PortFuture<'_, JobRestarts> {
