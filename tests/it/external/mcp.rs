@@ -37,26 +37,25 @@ const SCENARIOS: [(&str, &[&str]); 2] = [
     ),
 ];
 
-/// Returns the directory of the Node scripts, and the Node that is installed for them.
-pub(crate) fn node() -> Option<(PathBuf, PathBuf)> {
+/// Returns the directory of the Node scripts, if their packages are installed.
+pub(crate) fn node_scripts() -> Option<PathBuf> {
     let scripts = environment().join("mcp");
-    let node = scripts.join("node_modules/.bin/node");
-    if !node.exists() {
+    if !scripts.join("node_modules").exists() {
         missing("the MCP clients, which .ci/tools installs");
         return None;
     }
-    Some((scripts, node))
+    Some(scripts)
 }
 
 #[test]
 fn the_official_clients_call_every_tool_over_both_transports() {
-    let Some((scripts, node)) = node() else { return };
+    let Some(scripts) = node_scripts() else { return };
     let python = format!(
         "'{}/bin/python' '{}/tests/counterparts/mcp_client.py'",
         environment().display(),
         env!("CARGO_MANIFEST_DIR")
     );
-    let typescript = format!("'{}' '{}/client.mjs'", node.display(), scripts.display());
+    let typescript = format!("node '{}/client.mjs'", scripts.display());
     let [local, remote] = [(); 2].map(|()| workplace());
     for place in [&local, &remote] {
         place.write("docs/sea.txt", "The moon moves the sea.");
@@ -96,12 +95,12 @@ fn the_official_clients_call_every_tool_over_both_transports() {
 
 #[test]
 fn the_conformance_suite_passes_without_fixtures() {
-    let Some((scripts, node)) = node() else { return };
+    let Some(scripts) = node_scripts() else { return };
     let served = Served::start("");
     let suite = scripts.join("conformance.mjs");
     let key = &served.admin_key;
     for (revision, scenarios) in SCENARIOS {
-        let command = format!("'{}' '{}' {} {key}", node.display(), suite.display(), served.http);
+        let command = format!("node '{}' {} {key}", suite.display(), served.http);
         let output = shell(
             &served.place,
             &format!("{command} --requirements {revision} -o {revision}"),

@@ -5,7 +5,7 @@ use anthill_kit::served::Served;
 use anthill_kit::wait::wait_for;
 
 use super::*;
-use crate::external::mcp::node;
+use crate::external::mcp::node_scripts;
 use crate::served::commands::shell;
 
 /// Questions of the older revision and extensions, which the client does not declare.
@@ -14,7 +14,7 @@ const UNDECLARED: [&str; 2] = ["elicitation-sep1034", "[extension]"];
 #[test]
 fn a_job_uses_the_four_reference_servers() {
     let tools = "mcp__everything, mcp__files, mcp__git, mcp__fetch";
-    let Some(((scripts, node), place)) = node().zip(with_caller(tools)) else {
+    let Some((scripts, place)) = node_scripts().zip(with_caller(tools)) else {
         return;
     };
     let served = Served::start("");
@@ -26,8 +26,8 @@ fn a_job_uses_the_four_reference_servers() {
     let may = json!({ "may": { "read": [modules], "write": [project] } });
     let python = |name| environment().join(format!("bin/mcp-server-{name}"));
     let servers = json!({
-        "everything": { "command": node, "args": [script("everything"), "stdio"], "anthill": may },
-        "files": { "command": node, "args": [script("filesystem"), project], "anthill": may },
+        "everything": { "command": "node", "args": [script("everything"), "stdio"], "anthill": may },
+        "files": { "command": "node", "args": [script("filesystem"), project], "anthill": may },
         "git": { "command": python("git"), "args": ["--repository", project], "anthill": may },
         "fetch": { "command": python("fetch"), "args": ["--allow-private-ips", "--ignore-robots-txt"],
                    "anthill": { "may": { "network": true } } },
@@ -131,12 +131,8 @@ fn an_http_server_gets_its_token_from_a_variable() {
 
 #[test]
 fn the_client_scenarios_pass() {
-    let Some((scripts, node)) = node() else { return };
-    let suite = format!(
-        "'{}' '{}/node_modules/.bin/conformance'",
-        node.display(),
-        scripts.display()
-    );
+    let Some(scripts) = node_scripts() else { return };
+    let suite = format!("node '{}/node_modules/.bin/conformance'", scripts.display());
     let listed = shell(&workplace(), &format!("{suite} list --client")).end().ok();
     let declared = listed
         .lines()

@@ -42,10 +42,10 @@ export class Connection {
     this.#base = url ?? new URL("http://localhost");
     this.#socketPath = url ? undefined : this.server;
     this.#transport = url?.protocol === "https:" ? https : http;
-    // Node reads `proxyEnv` from 22.21 and 24.5 on. No proxy can reach this machine's loopback.
+    // No proxy can reach this machine's loopback.
     const { HTTP_PROXY, HTTPS_PROXY, http_proxy, https_proxy } = process.env;
-    if (url && !LOOPBACK.test(url.hostname) && (url.protocol === "https:" ? https_proxy || HTTPS_PROXY : http_proxy || HTTP_PROXY) && process.allowedNodeEnvironmentFlags.has("--use-env-proxy")) {
-      this.#agent = new this.#transport.Agent({ keepAlive: true, proxyEnv: process.env } as http.AgentOptions);
+    if (url && !LOOPBACK.test(url.hostname) && (url.protocol === "https:" ? https_proxy || HTTPS_PROXY : http_proxy || HTTP_PROXY)) {
+      this.#agent = new this.#transport.Agent({ keepAlive: true, proxyEnv: process.env });
     }
     key = key?.trim();
     if (url && key) {

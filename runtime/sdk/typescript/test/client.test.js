@@ -153,6 +153,17 @@ describe("Client", () => {
     assert.deepEqual(paths, ["/prefix/v1/jobs/x"]);
   });
 
+  it("reaches another machine through HTTP_PROXY, and this one directly", async (t) => {
+    const urls = [];
+    const proxy = http.createServer((request, response) => (urls.push(request.url), response.end('{"goal":"proxied"}')));
+    t.after(() => proxy.close());
+    await once(proxy.listen(0, "127.0.0.1"), "listening");
+    t.mock.property(process, "env", { HTTP_PROXY: `http://127.0.0.1:${proxy.address().port}` });
+    assert.equal((await new Client({ server: "http://daemon.invalid:7700" }).jobs.show("x")).goal, "proxied");
+    await assert.rejects(new Client({ server: world.server, key: world.key }).jobs.show("x"), { status: 400 });
+    assert.deepEqual(urls, ["http://daemon.invalid:7700/v1/jobs/x"]);
+  });
+
   it("does not print the key", async () => {
     const error = await world.client.jobs.show("x").catch((error) => error);
     assert.ok(!inspect([world.client, new Worker({ key: world.key }), error], { depth: null, showHidden: true }).includes(world.key));
