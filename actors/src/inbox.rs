@@ -284,10 +284,7 @@ impl TaskInbox {
         if let Some(end) = &state.close_reason {
             return Err(end.clone());
         }
-        let path = program_message
-            .map(ProgramMessage::path)
-            .unwrap_or_default()
-            .to_owned();
+        let path = program_message.map_or_default(ProgramMessage::path).to_owned();
         let unblocks = !state.exclusive.is_empty()
             && kind != InboxRequestKind::Progress
             && state.may_handle(&kind, &path);

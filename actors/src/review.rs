@@ -416,8 +416,9 @@ impl CriticBehavior {
                 ..task_description(spec, node, author)
             },
             input: input_json(&started.material()),
-            work: Some(work.body.bytes())
-                .filter(|_| author.has_json_output())
+            work: author
+                .has_json_output()
+                .then(|| work.body.bytes())
                 .and_then(|body| serde_json::from_slice(body).ok())
                 .unwrap_or_else(|| String::from_utf8_lossy(work.body.bytes()).into()),
         })

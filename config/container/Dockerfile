@@ -18,7 +18,7 @@
 # The bundles in config/container/bundles are copied to /srv/bundles, and the packages of their MCP servers are
 # installed. See docs/operations/deploy.md.
 
-FROM rust:1.95.0-slim-trixie AS build
+FROM rust:1.100.1-slim-trixie AS build
 WORKDIR /build
 COPY . .
 # The image is built without .git: pass `--build-arg ANTHILL_COMMIT=$(git rev-parse HEAD)` to have `--version` name the commit.
@@ -30,12 +30,12 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     cargo build --locked --profile "$PROFILE" --package anthill --bin anthill \
     && cp "target/$PROFILE/anthill" /usr/local/bin/
 
-FROM debian:trixie-slim
+FROM node:26-trixie-slim
 # The image tag above also determines the versions of these packages.
 # hadolint ignore=DL3008
 RUN apt-get update \
     && apt-get install --yes --no-install-recommends \
-        ca-certificates curl git jq nodejs npm python3 python3-venv tini \
+        ca-certificates curl git jq python3 python3-venv tini \
     && rm -rf /var/lib/apt/lists/* \
     && groupadd --gid 65532 anthill \
     && useradd --uid 65532 --gid 65532 --home-dir /nonexistent --no-log-init anthill \

@@ -66,7 +66,7 @@ impl Composer for Opening {
         let mut passages = listed_inputs::read(sources, slice)?.into_iter();
         Ok(Box::new(Opened {
             path: slice.path.clone(),
-            text: passages.next().map(|passage| passage.text).unwrap_or_default(),
+            text: passages.next().map_or_default(|passage| passage.text),
         }))
     }
 

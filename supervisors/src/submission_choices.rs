@@ -215,7 +215,7 @@ impl Chooser<'_> {
     /// Returns the scope under which a choice's options are measured, or `None` if the job does not use knowledge.
     fn scope(&self, subject: ChoiceSubject, node: Option<&PlanNode>) -> Option<ScopePath> {
         let kind = self.spec.knowledge.kind.as_ref().unwrap_or(&self.spec.name);
-        let node = node.map(|node| format!("/{}", node.id)).unwrap_or_default();
+        let node = node.map_or_default(|node| format!("/{}", node.id));
         format!("{}/{kind}{node}", subject.as_str())
             .parse()
             .ok()

@@ -179,7 +179,7 @@ impl Rig {
     }
 
     fn prompt(&self) -> String {
-        self.model.calls().last().map(Call::user).unwrap_or_default()
+        self.model.calls().last().map_or_default(Call::user)
     }
 }
 

@@ -33,7 +33,7 @@ fn table(heading: &str, rows: impl IntoIterator<Item = (String, String)>) -> Str
 /// The help of an argument, with its values, default and environment variable.
 fn help(argument: &Arg) -> String {
     let help = argument.get_long_help().or(argument.get_help());
-    let mut text = help.map(ToString::to_string).unwrap_or_default();
+    let mut text = help.map_or_default(ToString::to_string);
     let values = argument.get_possible_values();
     let names: Vec<&str> = values
         .iter()
@@ -55,7 +55,7 @@ fn help(argument: &Arg) -> String {
 /// Appends the sections of a command and its subcommands. Global options are listed at the root only.
 fn describe(command: &Command, name: &str, page: &mut String) {
     let about = command.get_long_about().or(command.get_about());
-    let about = about.map(ToString::to_string).unwrap_or_default();
+    let about = about.map_or_default(ToString::to_string);
     let usage = command.clone().render_usage();
     let _ = writeln!(page, "## {name}\n\n{about}\n\n```text\n{usage}\n```\n");
     let is_root = !name.contains(' ');

@@ -106,7 +106,7 @@ impl Sim {
         let item = job.tasks.get(&key.task_id).and_then(|task| task.item.as_ref());
         let of = (
             node.unwrap_or_default(),
-            item.map(|item| format!("{item:?}")).unwrap_or_default(),
+            item.map_or_default(|item| format!("{item:?}")),
             key.kind.as_str(),
         );
         self.seeds.insert(of, seed);

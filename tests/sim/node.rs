@@ -490,7 +490,7 @@ impl Sim {
             }
             LeadAction::Compose(partial) => {
                 self.shows_what_stands(no, &partial)?;
-                let body = Some(Blob::new(b"what there is".to_vec())).filter(|_| !self.dice.one_in(4));
+                let body = (!self.dice.one_in(4)).then(|| Blob::new(b"what there is".to_vec()));
                 self.input_after(no, delay_ms, LeadInput::PartialReady { body });
             }
             LeadAction::Child(_) | LeadAction::MakePatch { .. } => {

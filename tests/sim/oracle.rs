@@ -402,7 +402,7 @@ impl Truth {
 
     fn deps(&self, node: usize) -> Vec<usize> {
         let node = self.fold.plan.as_ref().and_then(|plan| plan.nodes.get(node));
-        let deps = node.map(|node| node.deps.as_slice()).unwrap_or_default();
+        let deps = node.map_or_default(|node| node.deps.as_slice());
         deps.iter().filter_map(|dep| self.fold.node_index(dep)).collect()
     }
 

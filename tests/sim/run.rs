@@ -137,7 +137,7 @@ impl Trace {
     }
 
     fn note_digest(&mut self, digest: Digest) {
-        for bytes in digest.as_bytes().chunks_exact(8) {
+        for bytes in digest.as_bytes().as_chunks::<8>().0 {
             self.note(bytes.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte)));
         }
     }

@@ -67,10 +67,7 @@ impl KnowledgeReport {
     /// other settings from `opening`.
     pub async fn open(store: &dyn KnowledgeStore, opening: KnowledgeInit) -> Result<Self, KnowledgeError> {
         let kept = StoredKnowledge::load(store).await?;
-        let (node, inc, versions) = kept
-            .node
-            .map(|row| (row.node, row.inc, row.versions))
-            .unwrap_or_default();
+        let (node, inc, versions) = kept.node.map_or_default(|row| (row.node, row.inc, row.versions));
         let opening = KnowledgeInit {
             facts: kept.facts,
             node,

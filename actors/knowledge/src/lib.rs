@@ -298,9 +298,11 @@ impl Actor for KnowledgeActor {
         state.persist_breakers();
         if has_concluded {
             // Outcomes that are already in the mailbox can share this one's sync.
+            let flush = Envelope::internal(KnowledgeMessage::Flush);
             return Ok(state
                 .myself
-                .send_message(Envelope::internal(KnowledgeMessage::Flush))?);
+                .send_message(flush)
+                .map_err(|error| error.map(drop))?);
         }
         state.flush();
         Ok(())

@@ -52,8 +52,7 @@ impl ArtifactText<'_> {
     /// Returns a sentence that states the schema, or an empty string if the artifact has none.
     pub fn schema_hint(&self) -> String {
         self.schema
-            .map(|schema| format!(" It is JSON with this schema: {:.4000}", schema.to_string()))
-            .unwrap_or_default()
+            .map_or_default(|schema| format!(" It is JSON with this schema: {:.4000}", schema.to_string()))
     }
 
     /// Returns the text with `entry` appended as a line or, for a JSON artifact, as a list item.

@@ -230,7 +230,7 @@ impl Process for Listener {
         // task ends.
         self.relay = Box::pin(pending());
         let program = self.program.as_ref().and_then(|program| program.try_lock().ok());
-        program.map(|mut program| program.complaint()).unwrap_or_default()
+        program.map_or_default(|mut program| program.complaint())
     }
 
     fn hint(&self, failure: &str) -> Option<String> {

@@ -536,7 +536,7 @@ proptest! {
 fn a_learned_plan_never_overrides_the_spec() {
     let author = |shape, learned| {
         let found = predefined_plan(&shaped(shape), roles(), 5, learned);
-        found.map(|(_, author)| author).unwrap_or_default()
+        found.map_or_default(|(_, author)| author)
     };
     assert_eq!(author(Shape::Auto, None), "template:map_reduce_verify");
     assert_eq!(author(Shape::Auto, Some("single")), "template:single");

@@ -139,8 +139,7 @@ impl Prompts {
             pager: pager.as_ref(),
             pages: pager
                 .as_ref()
-                .map(|pager| pager.pages(order, turns, room))
-                .unwrap_or_default(),
+                .map_or_default(|pager| pager.pages(order, turns, room)),
         }
     }
 
@@ -189,9 +188,7 @@ impl Prompts {
     /// Returns warnings for the user about input or results that the model did not see during these turns.
     pub(crate) fn warnings(&self, turns: &[ConversationTurn]) -> Vec<TaskWarning> {
         let pager = self.prefix.pager.as_ref();
-        let unread = pager
-            .map(|pager| pager.unread_steps(&self.turn_writer(turns).pages))
-            .unwrap_or_default();
+        let unread = pager.map_or_default(|pager| pager.unread_steps(&self.turn_writer(turns).pages));
         let lacks_input = match pager.filter(|pager| !pager.input.is_empty()) {
             Some(pager) => unread.contains(&INPUT_STEP) || self.draft(turns).has_lost_page(pager),
             None => self.omits_input(),

@@ -68,7 +68,7 @@ async fn render_step(ports: &AgentPorts, step: &StepRecord) -> Result<Option<Str
         StepKind::Tool { tool, .. } => {
             let call: ToolCall = load_blob(ports, step.request).await?;
             let output: ToolOutput = load_blob(ports, step.answer).await?;
-            let note = output.note.map(|note| note + "\n").unwrap_or_default();
+            let note = output.note.map_or_default(|note| note + "\n");
             Some(format!("{tool} {}\n{note}{}", call.args, output.text))
         }
         StepKind::Model { .. } => Some(load_blob::<ModelReply>(ports, step.answer).await?.text)

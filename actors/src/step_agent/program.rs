@@ -438,7 +438,7 @@ impl AgentState {
             }
             AgentStage::Preparing | AgentStage::Model(_) => None,
         };
-        let hint = hint.map(|hint| format!(" ({hint})")).unwrap_or_default();
+        let hint = hint.map_or_default(|hint| format!(" ({hint})"));
         let message = message.chars().take(DETAIL_CHARS_MAX.saturating_sub(hint.len()));
         message.chain(hint.chars()).collect()
     }

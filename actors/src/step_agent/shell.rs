@@ -347,8 +347,7 @@ impl AgentState {
                 reason: ReasonCode::ContractViolation,
                 detail: violations
                     .first()
-                    .map(|violation| violation.detail.clone())
-                    .unwrap_or_default(),
+                    .map_or_default(|violation| violation.detail.clone()),
                 concerns_job: false,
             })
         });

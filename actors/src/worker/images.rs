@@ -41,7 +41,7 @@ impl WorkerBehavior {
     ) -> Result<Vec<(String, Attachment)>, AgentFailure> {
         let spec = &self.task.spec;
         if !spec.uses_images() {
-            let cells = self.row().map(texts).unwrap_or_default();
+            let cells = self.row().map_or_default(texts);
             if spec.inputs.is_empty() && !cells.is_empty() && cells.into_iter().all(is_attachment_path) {
                 self.warn_unseen(format!("it saw only the file's name; {IMAGES_REMEDY}"));
             }

@@ -1,6 +1,7 @@
 //! Routes for the results of a job over a table.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use anthill_contracts::job::rows::BatchResults;
 use anthill_contracts::job::table::TableFormat;
@@ -94,9 +95,11 @@ async fn table(
     InPath(at): InPath<JobPath>,
     InQuery(query): InQuery<TableQuery>,
 ) -> Result<Response, Problem> {
-    let paths = Some(session.services.private_paths)
-        .filter(|_| !session.caller.is_owner)
-        .unwrap_or_default();
+    let paths = if session.caller.is_owner {
+        Arc::default()
+    } else {
+        session.services.private_paths
+    };
     let filter = move |batch: &mut BatchResults| redaction::redact_batch(batch, &paths);
     let file = session
         .services

@@ -117,8 +117,7 @@ pub fn in_tree_order<T, K: Ord>(
 pub fn branch_prefix(depth: usize) -> String {
     depth
         .checked_sub(1)
-        .map(|above| "│ ".repeat(above) + "├ ")
-        .unwrap_or_default()
+        .map_or_default(|above| "│ ".repeat(above) + "├ ")
 }
 
 /// Returns the job and task under which a task's steps are recorded: its child job's first task if any, otherwise itself.

@@ -211,7 +211,6 @@ pub enum CliCommand {
     ///
     /// With `--store`, the daemon is a node of a cluster: all daemons on that PostgreSQL database share their jobs,
     /// keys, budgets and knowledge.
-    #[expect(clippy::doc_markdown, reason = "this is help text")]
     Serve(ServeArguments),
     /// Reload the daemon's configuration without a restart
     ///
@@ -1233,7 +1232,7 @@ impl GlobalOptions {
         let known = generated_files::job_config_path(job_id, data_dir).filter(|_| self.config.is_none());
         let Some(config) = known else { return call };
         // Add `--data-dir` too, because the job's configuration file may specify another data directory.
-        let data_dir = Some(data_dir).filter(|_| self.data_dir.is_none());
+        let data_dir = self.data_dir.is_none().then_some(data_dir);
         call.with(invocation::DATA_DIR, data_dir)
             .with(invocation::CONFIG, Some(&config))
     }

@@ -123,8 +123,8 @@ impl CliInvocation {
     /// Returns the full shell command for `words`, such as `job show ID`. It is valid in the current directory.
     pub fn command(&self, words: &str) -> String {
         let first = words.split(' ').next().unwrap_or_default();
-        let options = Some(&*self.options).filter(|_| !COMMANDS_WITHOUT_OPTIONS.contains(&first));
-        let server = Some(&*self.server).filter(|_| takes_server(words));
+        let options = (!COMMANDS_WITHOUT_OPTIONS.contains(&first)).then_some(&*self.options);
+        let server = takes_server(words).then_some(&*self.server);
         let options = options.unwrap_or_default();
         let server = server.unwrap_or_default();
         format!("{} {words}{options}{server}", self.program)

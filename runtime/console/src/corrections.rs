@@ -9,7 +9,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::rows::{BatchResults, RowResult};
 use anthill_contracts::job::task::TaskStatus;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::{Value, json};
 
 use crate::api::Api;
@@ -72,7 +72,7 @@ pub(crate) async fn form(
     job_id: JobId,
     batch: &BatchResults,
     row: &RowResult,
-) -> Result<Markup, UserError> {
+) -> Result<Html, UserError> {
     let earlier = earlier_correction(&visit.api, row).await?;
     let fields = html! {
         input type="hidden" name="row" value=(visit.query.get("row"));

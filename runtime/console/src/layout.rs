@@ -1,7 +1,7 @@
 //! The layout that all pages share.
 
-use axum::response::Html;
-use maud::{DOCTYPE, Markup, html};
+use axum::response::Html as HtmlResponse;
+use maud::{DOCTYPE, Html, html};
 
 use crate::assets;
 use crate::site::SiteContext;
@@ -21,13 +21,13 @@ const SECTIONS: [(&str, &str); 8] = [
 
 pub(crate) struct PageContent {
     pub(crate) title: String,
-    pub(crate) content: Markup,
+    pub(crate) content: Html,
     /// Whether the page updates while it is open. Confirmation pages do not.
     pub(crate) is_live: bool,
 }
 
 impl PageContent {
-    pub(crate) fn live(title: impl Into<String>, content: Markup) -> Self {
+    pub(crate) fn live(title: impl Into<String>, content: Html) -> Self {
         Self {
             title: title.into(),
             content,
@@ -35,7 +35,7 @@ impl PageContent {
         }
     }
 
-    pub(crate) fn non_live(title: impl Into<String>, content: Markup) -> Self {
+    pub(crate) fn non_live(title: impl Into<String>, content: Html) -> Self {
         Self {
             is_live: false,
             ..Self::live(title, content)
@@ -43,7 +43,7 @@ impl PageContent {
     }
 }
 
-fn document(site: &SiteContext, title: &str, body: &Markup) -> Html<String> {
+fn document(site: &SiteContext, title: &str, body: &Html) -> HtmlResponse<String> {
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -59,14 +59,14 @@ fn document(site: &SiteContext, title: &str, body: &Markup) -> Html<String> {
             body { (body) div #notice role="status" {} }
         }
     };
-    Html(page.into_string())
+    HtmlResponse(page.into_string())
 }
 
-fn brand() -> Markup {
+fn brand() -> Html {
     html! { a.brand href="./" { img src=(assets::link("icon.svg")) alt="" width="24" height="24"; "anthill" } }
 }
 
-pub(crate) fn signed_out_page(site: &SiteContext, title: &str, content: &Markup) -> Html<String> {
+pub(crate) fn signed_out_page(site: &SiteContext, title: &str, content: &Html) -> HtmlResponse<String> {
     document(
         site,
         title,
@@ -74,7 +74,7 @@ pub(crate) fn signed_out_page(site: &SiteContext, title: &str, content: &Markup)
     )
 }
 
-pub(crate) fn page(site: &SiteContext, visit: &Visit, view: &PageContent) -> Html<String> {
+pub(crate) fn page(site: &SiteContext, visit: &Visit, view: &PageContent) -> HtmlResponse<String> {
     let me = &visit.me;
     let section = visit.path.split('/').next().unwrap_or_default();
     let body = html! {

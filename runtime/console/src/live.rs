@@ -71,9 +71,9 @@ pub(crate) fn stream(site: &SiteContext, visit: &Visit) -> Result<Response, User
 async fn render_update(site: &SiteContext, page: &str) -> Value {
     let rendering = async { pages::render(&Visit::open(site, page).await?).await };
     match rendering.await {
-        Ok(view) => json!({ "title": view.title, "html": view.content.0 }),
+        Ok(view) => json!({ "title": view.title, "html": view.content.into_string() }),
         Err(problem) => {
-            json!({ "problem": widgets::problem(&problem).0, "signed_out": problem.code == &codes::CALLER_UNKNOWN })
+            json!({ "problem": widgets::problem(&problem).into_string(), "signed_out": problem.code == &codes::CALLER_UNKNOWN })
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Renders the Markdown in model messages. HTML, links and images are shown as their source, so a message cannot hide
 //! text, load anything or disguise a URL.
 
-use maud::{Markup, PreEscaped, Render as _, html};
+use maud::{Html, ToHtml, html};
 use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag};
 
 use crate::visit::Visit;
@@ -11,16 +11,16 @@ use crate::widgets::{TEXT_BYTES_MAX, text};
 const DEPTH_MAX: usize = 24;
 
 /// Renders a message. JSON, and Markdown that cannot be rendered without loss, are shown as plain text.
-pub(crate) fn render(source: &str) -> Markup {
+pub(crate) fn render(source: &str) -> Html {
     let is_prose = source.len() <= TEXT_BYTES_MAX && !source.trim_start().starts_with(['{', '[']);
     match is_prose.then(|| render_elements(source)).flatten() {
-        Some(elements) => html! { div.markdown tabindex="0" { (PreEscaped(elements)) } },
+        Some(elements) => html! { div.markdown tabindex="0" { (Html::from_already_escaped(elements)) } },
         None => text(source),
     }
 }
 
 /// Renders the links that switch a page between rendered Markdown and its source, and lead to `fragment`.
-pub(crate) fn form_switch(visit: &Visit, fragment: &str) -> Markup {
+pub(crate) fn form_switch(visit: &Visit, fragment: &str) -> Html {
     html! { nav.chips aria-label="Form of the text" { @for (value, name) in [("", "Rendered"), ("true", "Raw")] {
         a href={ (visit.link_with_query(&visit.path, &[("raw", value)])) (fragment) } aria-current=[(visit.query.get("raw") == value).then_some("true")] { (name) }
     } } }
@@ -42,7 +42,7 @@ fn render_elements(source: &str) -> Option<String> {
         let own = &source[range.clone()];
         match event {
             Event::Start(tag @ (Tag::Link { .. } | Tag::Image { .. })) => {
-                own.render_to(&mut out);
+                push_escaped(&mut out, own);
                 events.find(|(event, at)| *event == Event::End(tag.to_end()) && *at == range);
             }
             Event::Start(tag) => {
@@ -70,11 +70,11 @@ fn render_elements(source: &str) -> Option<String> {
                 out.extend(["</", open.pop()?, ">"]);
                 continue;
             }
-            Event::Code(code) => html! { code { (&*code) } }.render_to(&mut out),
-            Event::Text(words) => words.render_to(&mut out),
+            Event::Code(code) => push_escaped(&mut out, html! { code { (&*code) } }),
+            Event::Text(words) => push_escaped(&mut out, &*words),
             Event::SoftBreak | Event::HardBreak => out.push_str("<br>"),
             Event::Rule => out.push_str("<hr>"),
-            _ => own.render_to(&mut out),
+            _ => push_escaped(&mut out, own),
         }
         if open.len() > DEPTH_MAX || !is_markup(source.get(shown..range.start).unwrap_or_default()) {
             return None;
@@ -82,6 +82,10 @@ fn render_elements(source: &str) -> Option<String> {
         shown = shown.max(range.end);
     }
     is_markup(&source[shown..]).then_some(out)
+}
+
+fn push_escaped(out: &mut String, content: impl ToHtml) {
+    out.push_str(&content.to_html().into_string());
 }
 
 /// Returns the HTML element for a tag, or `None` if the tag is unsupported. Emphasis within a word is unsupported,

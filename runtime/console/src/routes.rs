@@ -160,7 +160,7 @@ async fn respond(site: &SiteContext, page: &str, request: Request) -> Response {
     match (visit, path) {
         _ if site.is_from_script() => (
             status,
-            Json(json!({ "problem": shown.0, "signed_out": is_unknown && path != "sign-in" })),
+            Json(json!({ "problem": shown.into_string(), "signed_out": is_unknown && path != "sign-in" })),
         )
             .into_response(),
         (_, "live") => status.into_response(),

@@ -4,7 +4,7 @@ use anthill_api::Identity;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::identity::CallerRole;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::api::Api;
 use crate::oidc;
@@ -76,7 +76,7 @@ impl Visit {
     }
 
     /// Renders a form that posts to `action` and then returns to this page.
-    pub(crate) fn form(&self, action: &str, content: Markup) -> Markup {
+    pub(crate) fn form(&self, action: &str, content: Html) -> Html {
         html! {
             form method="post" action=(action) {
                 (self.csrf_field())
@@ -86,7 +86,7 @@ impl Visit {
         }
     }
 
-    pub(crate) fn csrf_field(&self) -> Markup {
+    pub(crate) fn csrf_field(&self) -> Html {
         html! { input type="hidden" name="csrf" value=(self.csrf); }
     }
 

@@ -167,9 +167,9 @@ impl InputRoots {
             self.selects(path, kind.is_dir())
                 && (workspace.hidden || !name.starts_with('.') || name == IGNORE_FILE)
         };
-        let local = Some(root.base.as_path()).filter(|_| !self.is_upload());
-        let rules = local.map(IgnoreRules::inherited_by).unwrap_or_default();
-        let tracked = local.map(tracked_paths).unwrap_or_default();
+        let local = (!self.is_upload()).then_some(root.base.as_path());
+        let rules = local.map_or_default(IgnoreRules::inherited_by);
+        let tracked = local.map_or_default(tracked_paths);
         let seen = scan(
             &root.base,
             &DirectorySnapshot::default(),

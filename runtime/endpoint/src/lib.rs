@@ -134,7 +134,7 @@ impl Responder {
             StreamUpdate::Events(events) => events,
             StreamUpdate::End(reply) => {
                 let raw = reply.as_ref().ok().and_then(|reply| reply.raw.as_ref());
-                let ignored = raw.map(|raw| raw.ignored.clone()).unwrap_or_default();
+                let ignored = raw.map_or_default(|raw| raw.ignored.clone());
                 let response = if streams {
                     self.final_events(reply, &live)
                         .map(|events| Response::Events(stream::iter([events]).boxed()))

@@ -231,7 +231,7 @@ impl Credentials {
             FleetNode {
                 node: format!("{:016x}", one.node),
                 name: one.name,
-                address: member.map(|member| member.address.clone()).unwrap_or_default(),
+                address: member.map_or_default(|member| member.address.clone()),
                 state: match revocation {
                     Some(_) => LinkState::Revoked,
                     None if one.node == me => LinkState::Here,
@@ -241,7 +241,7 @@ impl Credentials {
                 round_trip_us: None,
                 lag: None,
                 certificate_ends: one.ends,
-                version: member.map(FleetMember::release).unwrap_or_default(),
+                version: member.map_or_default(FleetMember::release),
                 commit: member.and_then(FleetMember::commit),
                 problem: None,
                 tenants: one.tenants,

@@ -222,6 +222,7 @@ pub(crate) fn server_config(
     (chain, key): TlsIdentity,
     clock: Arc<dyn Clock>,
 ) -> Result<ServerConfig, Error> {
+    #[expect(deprecated, reason = "see `rustls` in Cargo.toml")]
     let provider = ring::default_provider();
     let algorithms = provider.signature_verification_algorithms;
     let verifier = FleetCertVerifier { trust, algorithms };
@@ -247,6 +248,7 @@ pub(crate) fn client_config(
     protocol: &[u8],
     clock: Arc<dyn Clock>,
 ) -> Result<ClientConfig, Error> {
+    #[expect(deprecated, reason = "see `rustls` in Cargo.toml")]
     let provider = ring::default_provider();
     let algorithms = provider.signature_verification_algorithms;
     let verifier = FleetCertVerifier { trust, algorithms };

@@ -2,7 +2,7 @@
 
 use anthill_contracts::job::document::SkipReason;
 use anthill_contracts::ports::extractor::{DocumentPart, ExtractedText};
-use mail_parser::{Address, HeaderName, Message, MessageParser, MessagePart, MimeHeaders, PartType};
+use mail_parser::{AddressList, HeaderName, MessageParser, MessagePart, MessageRef, PartFlags, PartKind};
 
 use crate::kind::{self, DocumentFormat};
 use crate::limits::{ByteBudget, MESSAGE_DEPTH_MAX, Result};
@@ -59,36 +59,36 @@ impl MailReader<'_> {
     }
 
     fn parse(&mut self, bytes: &[u8]) -> Result<ExtractedText> {
-        self.read_message(&MessageParser::new().parse(bytes).ok_or(SkipReason::Damaged)?)
+        let message = MessageParser::new().parse(bytes).ok_or(SkipReason::Damaged)?;
+        // At one of its limits, the parser leaves out parts or headers without failing.
+        let omissions = PartFlags::LIMIT_REACHED | PartFlags::HEADER_LIMIT;
+        if message.parts().any(|part| part.flags().intersects(omissions)) {
+            return Err(SkipReason::Damaged);
+        }
+        self.read_message(message.root())
     }
 
-    fn read_message(&mut self, message: &Message) -> Result<ExtractedText> {
-        if self.depth == MESSAGE_DEPTH_MAX || message.parts.is_empty() {
+    fn read_message(&mut self, message: MessageRef) -> Result<ExtractedText> {
+        if self.depth == MESSAGE_DEPTH_MAX {
             return Err(SkipReason::Damaged);
         }
         let mut text = TextBuilder::default();
         text.set_location(DocumentPart::Named("headers".to_owned()));
         write_headers(message, &mut text)?;
         self.depth += 1;
-        let outcome = self.read_part(message, message.root_part(), 0, &mut text);
+        let outcome = self.read_part(message.root_part(), 0, &mut text);
         self.depth -= 1;
         outcome.and_then(|()| text.finish(SkipReason::Empty))
     }
 
-    fn read_part(
-        &mut self,
-        message: &Message,
-        part: &MessagePart,
-        depth: usize,
-        text: &mut TextBuilder,
-    ) -> Result<()> {
+    fn read_part(&mut self, part: MessagePart, depth: usize, text: &mut TextBuilder) -> Result<()> {
         let media_type = media_type(part);
         let name = part.attachment_name().map(one_line);
-        let children = match &part.body {
+        let children = match part.kind() {
             _ if media_type == "multipart/encrypted" => return Err(SkipReason::Encrypted),
             _ if depth == PART_DEPTH_MAX => return Err(SkipReason::Damaged),
-            PartType::Multipart(ids) => ids.iter().filter_map(|&id| message.part(id)),
-            PartType::Message(inner) => {
+            PartKind::Multipart if part.children().next().is_some() => part.children(),
+            PartKind::Message(inner) => {
                 return embed(
                     text,
                     "The",
@@ -96,17 +96,17 @@ impl MailReader<'_> {
                     self.read_message(inner),
                 );
             }
-            _ => return self.read_leaf_part(message, part, name, text),
+            _ => return self.read_leaf_part(part, name, text),
         };
         if media_type != "multipart/alternative" {
             return children
                 .into_iter()
-                .try_for_each(|child| self.read_part(message, child, depth + 1, text));
+                .try_for_each(|child| self.read_part(child, depth + 1, text));
         }
         let mut best = ExtractedText::default();
         for child in children.filter(|child| !child.is_content_type("text", "calendar")) {
             let mut version = TextBuilder::default();
-            self.read_part(message, child, depth + 1, &mut version)?;
+            self.read_part(child, depth + 1, &mut version)?;
             let version = version.finish(SkipReason::Empty).unwrap_or_default();
             if is_richer(&version, &best) {
                 best = version;
@@ -117,28 +117,19 @@ impl MailReader<'_> {
 
     fn read_leaf_part(
         &mut self,
-        message: &Message,
-        part: &MessagePart,
+        part: MessagePart,
         name: Option<String>,
         text: &mut TextBuilder,
     ) -> Result<()> {
         let media_type = media_type(part);
-        let is_attachment = part
-            .content_disposition()
-            .is_some_and(mail_parser::ContentType::is_attachment);
+        let is_attachment = part.content_disposition().is_some_and(|it| it.is_attachment());
         let is_decoration = ["image/", "font/", "text/css", "javascript"]
             .iter()
             .any(|it| media_type.contains(it));
         if media_type.ends_with("-signature") || is_decoration && !is_attachment {
             return Ok(());
         }
-        let raw = message
-            .raw_message
-            .get(part.offset_body as usize..part.offset_end as usize);
-        let bytes = transfer::decode(
-            raw.unwrap_or_default(),
-            part.content_transfer_encoding().unwrap_or(""),
-        );
+        let bytes = transfer::decode(part.raw_body(), part.content_transfer_encoding().unwrap_or(""));
         if media_type.ends_with("pkcs7-mime") {
             return text.embed("", &self.parse(&transfer::signed_content(&bytes)?)?);
         }
@@ -183,23 +174,19 @@ fn is_richer(later: &ExtractedText, earlier: &ExtractedText) -> bool {
         || has_table(later) && !has_table(earlier)
 }
 
-fn media_type(part: &MessagePart) -> String {
+fn media_type(part: MessagePart) -> String {
     part.content_type().map_or_else(
         || "text/plain".to_owned(),
         |it| format!("{}/{}", it.ctype(), it.subtype().unwrap_or("")).to_ascii_lowercase(),
     )
 }
 
-fn write_headers(message: &Message, text: &mut TextBuilder) -> Result<()> {
+fn write_headers(message: MessageRef, text: &mut TextBuilder) -> Result<()> {
     let label = message.content_type().and_then(|it| it.attribute("charset"));
     // The parser assumes that 8-bit headers are UTF-8.
     let repaired = |name: HeaderName, parsed: String| {
-        let header = message.headers().iter().find(|header| header.name == name);
-        let raw = header.and_then(|it| {
-            message
-                .raw_message
-                .get(it.offset_start as usize..it.offset_end as usize)
-        });
+        let header = message.headers().iter().find(|header| header.name() == name);
+        let raw = header.map(|it| it.raw_value());
         match raw {
             Some(raw) if parsed.contains('\u{FFFD}') && !raw.is_ascii() => {
                 one_line(&charset::decode(raw, label))
@@ -213,8 +200,8 @@ fn write_headers(message: &Message, text: &mut TextBuilder) -> Result<()> {
     )?;
     let date = message
         .date()
-        .filter(|date| date.is_valid())
-        .map(mail_parser::DateTime::to_rfc822);
+        .filter(mail_parser::DateTime::is_valid)
+        .map(|date| date.to_rfc822());
     let fields = [
         (HeaderName::From, message.from().map(format_addresses)),
         (HeaderName::To, message.to().map(format_addresses)),
@@ -229,15 +216,15 @@ fn write_headers(message: &Message, text: &mut TextBuilder) -> Result<()> {
     text.write_paragraph(&fields.into_iter().filter_map(line).collect::<Vec<_>>().join("\n"))
 }
 
-fn format_addresses(list: &Address) -> String {
-    let all = list.iter().map(|it| match (it.name(), it.address()) {
+fn format_addresses(list: AddressList) -> String {
+    let all = list.mailboxes().map(|it| match (it.name(), it.address()) {
         (Some(name), Some(address)) => format!("{name} <{address}>"),
         (name, address) => name.or(address).unwrap_or("").to_owned(),
     });
     all.collect::<Vec<_>>().join(", ")
 }
 
-fn write_text(part: &MessagePart, name: &str, bytes: &[u8], text: &mut TextBuilder) -> Result<()> {
+fn write_text(part: MessagePart, name: &str, bytes: &[u8], text: &mut TextBuilder) -> Result<()> {
     let parameter = |name: &str| part.content_type()?.attribute(name);
     let is_set = |name: &str, value: &str| parameter(name).is_some_and(|it| it.eq_ignore_ascii_case(value));
     let media_type = media_type(part);

@@ -75,12 +75,7 @@ impl EmbeddingLedger {
     /// Returns the cost of `tokens_in` input tokens. A model without a price, such as a self-hosted one, counts as
     /// free.
     fn cost(&self, model: &ModelName, tokens_in: u64) -> Amount {
-        let price = self
-            .models
-            .facts(model)
-            .price
-            .map(Price::from)
-            .unwrap_or_default();
+        let price = self.models.facts(model).price.map_or_default(Price::from);
         let usd_micro = price.at(tokens_in).cost(tokens_in, 0);
         Amount {
             tokens_in,

@@ -156,7 +156,7 @@ fn proxy_from_env(
     let matcher = Matcher::builder()
         .all("http://proxy.invalid")
         .no(exceptions)
-        .build();
+        .build_lossy();
     let is_asked = url
         .as_str()
         .parse::<http::Uri>()

@@ -197,7 +197,7 @@ impl ScriptedProvider {
             .filter(|(rule, _)| rule.when.matches(request))
             .find(|(rule, used)| {
                 let limit = rule.times.unwrap_or(u64::MAX);
-                used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |used| {
+                used.try_update(Ordering::Relaxed, Ordering::Relaxed, |used| {
                     (used < limit).then(|| used.saturating_add(1))
                 })
                 .is_ok()

@@ -20,6 +20,7 @@ pub enum Roots {
 /// application has installed, or `ring` if it has installed none.
 pub fn client_tls(roots: Roots) -> Result<ClientConfig, rustls::Error> {
     let installed = CryptoProvider::get_default().cloned();
+    #[expect(deprecated, reason = "see `rustls` in Cargo.toml")]
     let provider = installed.unwrap_or_else(|| Arc::new(ring::default_provider()));
     let builder =
         ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions()?;

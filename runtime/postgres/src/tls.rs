@@ -43,6 +43,7 @@ pub(crate) struct TlsOptions {
 impl TlsOptions {
     /// Reads the files and returns the connector.
     pub(crate) fn connector(&self) -> Result<MakeRustlsConnect, StoreError> {
+        #[expect(deprecated, reason = "see `rustls` in Cargo.toml")]
         let provider = ring::default_provider();
         let custom_roots = match &self.roots {
             Some(file) => read_certificates("sslrootcert", file)?,

@@ -291,8 +291,7 @@ impl WorkspacePrograms for ProgramHost {
 
     fn import_roots(&self, program: &Program) -> Vec<PathBuf> {
         self.sandbox()
-            .map(|sandbox| sandbox.import_roots(&program.may))
-            .unwrap_or_default()
+            .map_or_default(|sandbox| sandbox.import_roots(&program.may))
     }
 }
 

@@ -196,7 +196,7 @@ impl CoordinatorTables {
             waiting: jobs.due(now).count(),
             first: jobs.due(now).next().map(|(_, job_id)| *job_id),
         };
-        self.tenants.get(tenant).map(queue).unwrap_or_default()
+        self.tenants.get(tenant).map_or_default(queue)
     }
 
     /// Makes a node the owner of due jobs, and returns them.

@@ -303,9 +303,7 @@ impl SqliteStore {
     /// Returns the jobs appended to since the last call, with their new frames if these are still in memory.
     pub fn take_appends(&self) -> JobAppends {
         let owner = self.writable.as_ref();
-        owner
-            .map(|owner| owner.inbox.change_feed.take())
-            .unwrap_or_default()
+        owner.map_or_default(|owner| owner.inbox.change_feed.take())
     }
 
     /// Returns the bytes that the journal database uses, which [`StoreOptions::database_bytes_max`] limits.

@@ -69,7 +69,7 @@ impl ForkParent {
                 )
             }));
         }
-        let mut live = at.map(|at| dependents(&job, at)).unwrap_or_default();
+        let mut live = at.map_or_default(|at| dependents(&job, at));
         if job.table().is_some() && !job.has_batches() {
             // Rows that failed or were retried run live, because their recorded steps start with a failed
             // run.

@@ -375,9 +375,7 @@ impl LeadShell {
         // A finished job resumes only if a person invalidates work or requests compensation.
         let compensates = matches!(arguments.request, Some(JobRequest::Compensate { .. }));
         let terminal = job.status.is_terminal() && arguments.invalidation.is_none() && !compensates;
-        let prices = spec
-            .map(|spec| prices(spec, roles.bundle(), &*services.ports.models))
-            .unwrap_or_default();
+        let prices = spec.map_or_default(|spec| prices(spec, roles.bundle(), &*services.ports.models));
         let span = info_span!("job", job_id = %arguments.job_id);
         let lead = myself.clone();
         let (appender, appending) = Appender::new(Arc::clone(&services.store), move |message| {
@@ -483,9 +481,7 @@ impl LeadShell {
             run_ms: u64::try_from(run.as_millis()).unwrap_or(u64::MAX),
             random: self.random.u64(..),
             now: services.clock.now(),
-            degradation: spec
-                .map(|spec| services.ports.gate.level(&spec.tenant))
-                .unwrap_or_default(),
+            degradation: spec.map_or_default(|spec| services.ports.gate.level(&spec.tenant)),
         }
     }
 

@@ -174,11 +174,7 @@ async fn build_reports(
     receipts: Vec<Receipt>,
 ) -> Result<Vec<RunReport>, StoreError> {
     let job = fold(store, row.job_id).await?;
-    let share = job
-        .spec
-        .as_ref()
-        .map(|spec| spec.knowledge.share)
-        .unwrap_or_default();
+    let share = job.spec.as_ref().map_or_default(|spec| spec.knowledge.share);
     let open: BTreeSet<_> = receipts.iter().map(|receipt| receipt.receipt_id).collect();
     let at = row.updated_at;
     let ends: Vec<RunReport> = unacknowledged_reports(job, at)

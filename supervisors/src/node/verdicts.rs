@@ -257,7 +257,7 @@ async fn complete_verdict_context(
     }
     Ok(VerdictContext {
         version: provenance.teaches_as,
-        share: spec.map(|spec| spec.knowledge.share).unwrap_or_default(),
+        share: spec.map_or_default(|spec| spec.knowledge.share),
         ..terms
     })
 }

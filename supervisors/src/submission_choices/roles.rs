@@ -229,8 +229,8 @@ impl Chooser<'_> {
             priority: 0,
             has_budget_waiters: None,
         };
-        let model = Some(spec.default_model(Some(role)))
-            .filter(|_| role.run == RoleRunner::Model || !role.models.is_empty());
+        let uses_model = role.run == RoleRunner::Model || !role.models.is_empty();
+        let model = uses_model.then(|| spec.default_model(Some(role)));
         let provider = model.map(|model| self.models.provider(model).map(|provider| provider.price(model)));
         let limit = node
             .budget

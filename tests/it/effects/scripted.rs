@@ -83,12 +83,7 @@ impl Scripted {
 
     /// Returns the results that the model has read in its last request.
     pub(super) fn told(&self) -> Vec<String> {
-        let outcomes = self
-            .model
-            .calls()
-            .last()
-            .map(Call::tool_outcomes)
-            .unwrap_or_default();
+        let outcomes = self.model.calls().last().map_or_default(Call::tool_outcomes);
         outcomes.into_iter().map(|(_, text)| text).collect()
     }
 

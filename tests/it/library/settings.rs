@@ -138,6 +138,7 @@ async fn alone_in_its_process() {
         assert_eq!(caught & (sigint | sigterm), 0);
     }
 
+    #[expect(deprecated, reason = "see `rustls` in Cargo.toml")]
     let mut own = rustls::crypto::ring::default_provider();
     own.cipher_suites.truncate(1);
     own.install_default().expect("none is installed");

@@ -98,7 +98,9 @@ fn look_at(served: &Served) {
     check_speed("serving a caller", without_answer, CALLER_TIME);
     // The machine may stand still for a moment, and not for most of them.
     let quickest = health
-        .chunks_exact(ANSWERS)
+        .as_chunks::<ANSWERS>()
+        .0
+        .iter()
         .filter_map(|answers| answers.iter().min());
     let mut quickest: Vec<Duration> = quickest.copied().collect();
     quickest.sort_unstable();

@@ -160,7 +160,7 @@ impl World {
         let agent = Agent {
             key,
             script,
-            answer: Some(answer).filter(|_| !fails),
+            answer: (!fails).then_some(answer),
             seq: plan.next_seq,
             worker: (role == WORKER_ROLE).then(|| {
                 Worker::new(

@@ -118,8 +118,7 @@ impl World {
             .shared
             .named
             .get("log")
-            .map(|log| log.text.clone())
-            .unwrap_or_default();
+            .map_or_default(|log| log.text.clone());
         let entries: BTreeSet<&str> = log.lines().collect();
         ensure(
             entries.len() == log.lines().count(),

@@ -396,10 +396,7 @@ impl AgentRun {
             answer,
             commands,
             delegations,
-            files: files
-                .as_ref()
-                .map(|files| deltas(&store.files, files))
-                .unwrap_or_default(),
+            files: files.as_ref().map_or_default(|files| deltas(&store.files, files)),
         };
         // Without a workspace, the agent's files are part of its session.
         let edit = edit.filter(|_| self.ports.workspace.is_some());

@@ -209,6 +209,7 @@ fn parse_discovery(document: &[u8], issuer: &str) -> Result<Discovery, String> {
 
 fn http_client(issuer: &Url) -> Result<Client, String> {
     // The crypto provider is process-wide, so this fails harmlessly if one is already installed.
+    #[expect(deprecated, reason = "see `rustls` in Cargo.toml")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     // A redirect would bypass the check of the address.
     let mut builder = Client::builder()

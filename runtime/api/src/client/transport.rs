@@ -59,6 +59,7 @@ impl DaemonTransport {
     pub(super) fn new(address: &Address, key: Option<&str>) -> Result<Self, UserError> {
         let base = base_url(address).map_err(|error| UserError::new(&codes::USAGE, error))?;
         // The crypto provider is process-wide, so this fails harmlessly if one is already installed.
+        #[expect(deprecated, reason = "see `rustls` in Cargo.toml")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         // A redirect could send the key to another host.
         let mut builder = Client::builder()

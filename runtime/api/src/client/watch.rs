@@ -117,7 +117,7 @@ impl RemoteJobWatcher {
 
     /// Requests the events from the next frame on.
     async fn connect(&mut self) -> Result<(), UserError> {
-        let from = Some(self.next_seq).filter(|_| !self.has_received_frame);
+        let from = (!self.has_received_frame).then_some(self.next_seq);
         let path = format!("/v1/jobs/{}/events", self.job_id);
         let mut request = self.transport.get(&path, &RowsQuery { from, limit: None })?;
         if self.has_received_frame {

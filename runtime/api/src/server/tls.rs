@@ -53,6 +53,7 @@ impl Certificate {
         let chain = chain.map_err(|_| CertificateError::NoCertificate)?;
         let expires_at = parse_expiry(chain.first().ok_or(CertificateError::NoCertificate)?)?;
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| CertificateError::NoKey)?;
+        #[expect(deprecated, reason = "see `rustls` in Cargo.toml")]
         let signed = CertifiedKey::from_der(chain, key, &ring::default_provider());
         let signed = signed.map_err(|error| match error {
             rustls::Error::InconsistentKeys(_) => CertificateError::KeyMismatch,
@@ -112,6 +113,7 @@ impl ServerTls {
     pub fn new(certificate: Certificate) -> Self {
         record_expiry(&certificate);
         let shown = Arc::new(CurrentCertificate(Mutex::new(certificate)));
+        #[expect(deprecated, reason = "see `rustls` in Cargo.toml")]
         let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .expect("the provider has ciphers for both versions")

@@ -76,7 +76,7 @@ impl LockedTool {
             description: listed.description,
             arguments: listed.arguments,
             repeatable: earlier.is_some_and(|earlier| earlier.repeatable),
-            once: earlier.map(|earlier| earlier.once.clone()).unwrap_or_default(),
+            once: earlier.map_or_default(|earlier| earlier.once.clone()),
         }
     }
 }

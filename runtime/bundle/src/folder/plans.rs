@@ -143,7 +143,7 @@ fn node_lines(text: &str) -> BTreeMap<String, (usize, bool)> {
         review: Option<bool>,
     }
     let read: Result<Nodes, _> = toml::from_str(text);
-    let nodes = read.map(|read| read.nodes).unwrap_or_default();
+    let nodes = read.map_or_default(|read| read.nodes);
     let lines = nodes.into_iter().map(|node| {
         let line = LineColumn::from_offset(text, node.id.span().start).line;
         (node.id.into_inner(), (line, node.review.is_some()))

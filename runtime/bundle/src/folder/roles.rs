@@ -186,7 +186,7 @@ impl BundleReader<'_> {
         }
         let mut role = RoleSpec {
             description: description.unwrap_or_default(),
-            run: own.run.map(|run| run.runner).unwrap_or_default(),
+            run: own.run.map_or_default(|run| run.runner),
             models: own.models,
             settings: ModelSettings {
                 reasoning_effort: own.reasoning_effort,

@@ -215,9 +215,7 @@ impl BundleReader<'_> {
     fn skill_description(&mut self, name: &str) -> Option<String> {
         let text = text_file::decode(self.files[&self.file].clone()).unwrap_or_default();
         let text = text.replace("\r\n", "\n");
-        let keys = front_matter::read(&text)
-            .map(|file| file.keys)
-            .unwrap_or_default();
+        let keys = front_matter::read(&text).map_or_default(|file| file.keys);
         let description = keys
             .get("description")
             .and_then(Value::as_str)

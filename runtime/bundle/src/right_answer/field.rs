@@ -172,8 +172,7 @@ impl<'a> Field<'a> {
             let limits = [("from", "minimum"), ("up to", "maximum")].map(|(word, key)| {
                 self.schema
                     .get(key)
-                    .map(|limit| format!(" {word} {limit}"))
-                    .unwrap_or_default()
+                    .map_or_default(|limit| format!(" {word} {limit}"))
             });
             format!("a {whole}number{}", limits.concat())
         } else {

@@ -223,10 +223,7 @@ async fn serve(
 
 fn respond(body: Bytes, requests: &RecordedRequests, tool_calls: usize) -> Response<Full<Bytes>> {
     let request: Value = serde_json::from_slice(&body).unwrap_or_default();
-    let messages = request["messages"]
-        .as_array()
-        .map(Vec::as_slice)
-        .unwrap_or_default();
+    let messages = request["messages"].as_array().map_or_default(Vec::as_slice);
     let done = messages
         .iter()
         .filter(|message| message["role"] == "tool")

@@ -56,13 +56,11 @@ pub async fn lifecycle(options: &BenchOptions) -> Result<LifecycleCost, UserErro
     for repetition in 0..=options.repetitions {
         let before = counts
             .as_ref()
-            .map(|handle| commit_counts(&handle.render()))
-            .unwrap_or_default();
+            .map_or_default(|handle| commit_counts(&handle.render()));
         let (job_ids, mut outcome) = run_repetition(&rig, options).await?;
         let after = counts
             .as_ref()
-            .map(|handle| commit_counts(&handle.render()))
-            .unwrap_or_default();
+            .map_or_default(|handle| commit_counts(&handle.render()));
         per_commit = ((after.1 - before.1) / (after.0 - before.0).max(1.0)).max(1.0);
         measure_floor(&rig, &job_ids, per_commit, &mut outcome).await?;
         // The first repetition is a warm-up.

@@ -94,7 +94,7 @@ pub(super) fn verify(
                     .try_for_each(|error| console.line(format!("  {}", display::sanitize_line(error))))?;
             }
         }
-        let trail_flaws = report.trail.map(|trail| trail.flaws).unwrap_or_default();
+        let trail_flaws = report.trail.map_or_default(|trail| trail.flaws);
         match report.flaws.first() {
             None if trail_flaws.is_empty() => Ok(0),
             None => {

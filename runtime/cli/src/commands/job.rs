@@ -222,7 +222,7 @@ async fn show(
     }
     if job.is_led && job.row.status == JobStatus::Running {
         // Show the job even if its node cannot report what it is waiting for.
-        let reasons = jobs.why(job_id).await.map(|why| why.reasons).unwrap_or_default();
+        let reasons = jobs.why(job_id).await.map_or_default(|why| why.reasons);
         for reason in reasons.iter().filter(|reason| reason.kind == ReasonKind::Worker) {
             console.line(format!("  why        {}", reason.text))?;
         }

@@ -488,9 +488,9 @@ fn print_list(rows: &[FleetNode], console: &mut Console) -> Result<u8, CommandFa
             display::sanitize_line(&row.name).into_owned(),
             display::sanitize_line(&row.address).into_owned(),
             state_cell(row),
-            row.since.map(display::timestamp).unwrap_or_default(),
+            row.since.map_or_default(display::timestamp),
             format_round_trip(row),
-            row.lag.map(display::count).unwrap_or_default(),
+            row.lag.map_or_default(display::count),
             display::timestamp(row.certificate_ends),
             display::sanitize_line(&row.version).into_owned(),
             display::sanitize_line(row.commit.as_deref().unwrap_or_default()).into_owned(),
@@ -508,7 +508,7 @@ fn print_cluster_list(rows: &[FleetNode], console: &mut Console) -> Result<u8, C
         "NODE", "NAME", "ADDRESS", "STATE", "ROLE", "JOBS", "LAG", "VERSION", "COMMIT", "DIFFERS",
     ]);
     for row in rows {
-        let cell = |text: fn(&ClusterNode) -> String| row.cluster.as_ref().map(text).unwrap_or_default();
+        let cell = |text: fn(&ClusterNode) -> String| row.cluster.as_ref().map_or_default(text);
         table.add_row([
             row.node.clone(),
             display::sanitize_line(&row.name).into_owned(),
@@ -522,7 +522,7 @@ fn print_cluster_list(rows: &[FleetNode], console: &mut Console) -> Result<u8, C
                 roles.into_iter().flatten().collect::<Vec<_>>().join(", ")
             }),
             cell(|node| format!("{}/{}", node.jobs, node.jobs_max)),
-            row.lag.map(display::count).unwrap_or_default(),
+            row.lag.map_or_default(display::count),
             display::sanitize_line(&row.version).into_owned(),
             display::sanitize_line(row.commit.as_deref().unwrap_or_default()).into_owned(),
             cell(|node| display::sanitize_line(&node.differing_settings.join(", ")).into_owned()),

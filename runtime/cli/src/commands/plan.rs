@@ -151,8 +151,7 @@ fn print_choice(choice: &SubmissionChoice, console: &mut Console) -> Result<(), 
     let of = choice
         .node
         .as_ref()
-        .map(|node| format!(" of `{node}`"))
-        .unwrap_or_default();
+        .map_or_default(|node| format!(" of `{node}`"));
     console.line(format!(
         "{}{of}: `{}`, because {}",
         choice.subject.as_str(),
@@ -166,8 +165,7 @@ fn print_choice(choice: &SubmissionChoice, console: &mut Console) -> Result<(), 
             option.jobs.to_string(),
             option
                 .success_milli
-                .map(|milli| format!("{}%", (milli + 5) / 10))
-                .unwrap_or_default(),
+                .map_or_default(|milli| format!("{}%", (milli + 5) / 10)),
             if option.usd_micro > 0 {
                 Usd(option.usd_micro).to_string()
             } else {

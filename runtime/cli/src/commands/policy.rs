@@ -305,11 +305,7 @@ fn test_line(path: &str, case: &PolicyCase, ruling: &PolicyRuling) -> String {
         return format!("ok      {label}");
     }
     let expected = case.expect.map_or("", PolicyDecision::as_str);
-    let rule = case
-        .rule
-        .as_ref()
-        .map(|rule| format!(" by {rule}"))
-        .unwrap_or_default();
+    let rule = case.rule.as_ref().map_or_default(|rule| format!(" by {rule}"));
     format!(
         "FAILED  {label}: expected {expected}{rule}, got {}",
         describe_ruling(ruling)

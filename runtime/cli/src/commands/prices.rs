@@ -81,13 +81,9 @@ fn import(config: &Config, file: &Path, console: &mut Console) -> Result<(), Com
     let table = PriceTable::from_litellm(&text, date)
         .map_err(|error| UserError::new(&codes::PRICES_INVALID, format!("{}: {error}", file.display())))?;
     // Ignore errors in loading the old prices, so that an import can replace a damaged table.
-    let before = boot::models(config, boot::clock())
-        .map(|models| models.prices())
-        .unwrap_or_default();
+    let before = boot::models(config, boot::clock()).map_or_default(|models| models.prices());
     prices::store(&config.data.dir, &table)?;
-    let after = boot::models(config, boot::clock())
-        .map(|models| models.prices())
-        .unwrap_or_default();
+    let after = boot::models(config, boot::clock()).map_or_default(|models| models.prices());
     let lowered: Vec<_> = before
         .iter()
         .filter_map(|(model, old)| Some((model, lowered_rates(old, after.get(model)?)?)))

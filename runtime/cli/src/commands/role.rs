@@ -166,7 +166,7 @@ fn trial_spec(
     goal: Option<String>,
     model: Option<anthill_contracts::id::ModelName>,
 ) -> Result<JobSpec, UserError> {
-    let role = bundle.role(name).map(|role| role.input).unwrap_or_default();
+    let role = bundle.role(name).map_or_default(|role| role.input);
     let nodes = match role {
         RoleInput::None | RoleInput::Inputs => {
             json!([{ "id": "try", "kind": "agent", "role": name, "review": true }])

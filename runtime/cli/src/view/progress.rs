@@ -299,10 +299,7 @@ impl ProgressTracker {
     }
 
     pub fn calls(&self) -> CallCounts {
-        self.state
-            .as_ref()
-            .map(|state| state.calls.counts())
-            .unwrap_or_default()
+        self.state.as_ref().map_or_default(|state| state.calls.counts())
     }
 
     /// Returns a task's display name, made from its plan node and its item.

@@ -48,6 +48,6 @@ fn lossy_markdown_is_shown_verbatim() {
         "```DO NOT PAY\nx\n```",
         &format!("{}a", "- ".repeat(100)),
     ] {
-        assert_eq!(render(source).0, text(source).0);
+        assert_eq!(render(source).into_string(), text(source).into_string());
     }
 }

@@ -5,7 +5,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::actor_tree::{ActorKind, ActorRow, ActorTree, NodeTree};
 use anthill_contracts::ports::identity::CallerRole;
 use anthill_text::humanize::count;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::layout::PageContent;
 use crate::visit::Visit;
@@ -31,7 +31,7 @@ pub(super) async fn page(visit: &Visit) -> PageContent {
     PageContent::live("Supervision tree", content)
 }
 
-fn node_tree(visit: &Visit, node: &NodeTree) -> Markup {
+fn node_tree(visit: &Visit, node: &NodeTree) -> Html {
     let rows = html! { @for (branch, row) in branch_prefixes(&node.actors).into_iter().zip(&node.actors) { tr {
         td { span.branch { (branch) } (actor_name(row)) }
         td.text {
@@ -52,7 +52,7 @@ fn node_tree(visit: &Visit, node: &NodeTree) -> Markup {
     } }
 }
 
-fn actor_name(row: &ActorRow) -> Markup {
+fn actor_name(row: &ActorRow) -> Html {
     match (row.job_id, row.task_id) {
         (Some(job_id), Some(task_id)) => html! {
             a href={ "jobs/" (job_id) "/tasks/" (task_id) } { (row.role.as_ref().unwrap_or(&row.name)) }

@@ -7,7 +7,7 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::store::{ArtifactRow, JobRow, TaskRow};
 use anthill_text::humanize::count;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::outputs::{document, download_link};
 use super::task_tree::task_link;
@@ -22,7 +22,7 @@ const PAGES_MAX: usize = 10;
 /// Maximum number of versions in the history of one shared artifact.
 const VERSIONS_MAX: usize = 100;
 
-pub(super) async fn list(visit: &Visit, job: &JobRow) -> Markup {
+pub(super) async fn list(visit: &Visit, job: &JobRow) -> Html {
     let page = visit
         .api
         .get::<Page<ArtifactRow>>(
@@ -58,7 +58,7 @@ pub(super) async fn list(visit: &Visit, job: &JobRow) -> Markup {
         td { (time(*at)) }
     } } };
     html! {
-        (render_loaded(&shared, Markup::clone))
+        (render_loaded(&shared, Html::clone))
         (table(&["Artifact", "Task", "Version", "Review", "#Bytes", "Posted"], rows, "No task has posted an artifact yet."))
         @if let Some(next) = &page.next {
             a.button href=(visit.link_with_query(&visit.path, &[("from", next)])) { "Next" }
@@ -74,7 +74,7 @@ fn is_shared(row: &ArtifactRow, tasks: &[TaskRow]) -> bool {
         && tasks.iter().all(|task| task.task_id != version.owner)
 }
 
-async fn shared_section(visit: &Visit, job: &JobRow, tasks: &[TaskRow]) -> Result<Markup, UserError> {
+async fn shared_section(visit: &Visit, job: &JobRow, tasks: &[TaskRow]) -> Result<Html, UserError> {
     let path = format!("jobs/{}/artifacts", job.job_id);
     let mut shared = Vec::new();
     let mut next = Some(String::new());
@@ -99,7 +99,7 @@ async fn shared_section(visit: &Visit, job: &JobRow, tasks: &[TaskRow]) -> Resul
 }
 
 /// Renders the first of `versions`, which are those of one shared artifact from the newest on, and who changed what.
-async fn history(visit: &Visit, job: &JobRow, tasks: &[TaskRow], versions: &[ArtifactRow]) -> Markup {
+async fn history(visit: &Visit, job: &JobRow, tasks: &[TaskRow], versions: &[ArtifactRow]) -> Html {
     let newest = &versions[0].version;
     let body = visit
         .api
@@ -119,7 +119,7 @@ async fn history(visit: &Visit, job: &JobRow, tasks: &[TaskRow], versions: &[Art
     } }
 }
 
-fn author(job: &JobRow, tasks: &[TaskRow], row: &ArtifactRow) -> Markup {
+fn author(job: &JobRow, tasks: &[TaskRow], row: &ArtifactRow) -> Html {
     let author = row
         .version
         .change
@@ -142,19 +142,19 @@ fn author(job: &JobRow, tasks: &[TaskRow], row: &ArtifactRow) -> Markup {
 fn version_url(job: &JobRow, row: &ArtifactRow, base: Option<Digest>) -> String {
     let version = &row.version;
     let name = format!("{}, version {}", version.name, version.version);
-    let from = base.map(|base| base.to_string()).unwrap_or_default();
+    let from = base.map_or_default(|base| base.to_string());
     url_with_query(
         &format!("jobs/{}/artifacts/{}", job.job_id, version.body),
         &[("name", &name), ("from", &from)],
     )
 }
 
-fn diff_link(job: &JobRow, row: &ArtifactRow) -> Markup {
+fn diff_link(job: &JobRow, row: &ArtifactRow) -> Html {
     html! { @if let Some(parent) = row.version.parent { " · " a href=(version_url(job, row, Some(parent))) { "diff" } } }
 }
 
 /// Renders one version, or its diff against the version in the `from` query parameter.
-pub(super) async fn version(visit: &Visit, job: &JobRow, digest: &str) -> Markup {
+pub(super) async fn version(visit: &Visit, job: &JobRow, digest: &str) -> Html {
     let from = visit.query.get("from");
     let name = visit.query.get("name");
     let path = format!(

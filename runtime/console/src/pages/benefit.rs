@@ -2,7 +2,7 @@
 
 use anthill_contracts::knowledge::benefit::{Benefit, GroupComparison, GroupScore, PeriodBenefit};
 use anthill_text::humanize::count_with_noun;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::chart::{self, Point};
 use crate::visit::Visit;
@@ -13,7 +13,7 @@ const KINDS_MAX: usize = 20;
 
 /// Renders the report. If the `scope` query parameter names one of the report's task kinds, the "Over time" section
 /// covers only that kind.
-pub(super) fn report(visit: &Visit, benefit: &Benefit) -> Markup {
+pub(super) fn report(visit: &Visit, benefit: &Benefit) -> Html {
     let Benefit { total, kinds, .. } = benefit;
     let chosen = kinds
         .iter()
@@ -47,7 +47,7 @@ pub(super) fn report(visit: &Visit, benefit: &Benefit) -> Markup {
     }
 }
 
-fn over_time(periods: &[PeriodBenefit]) -> Markup {
+fn over_time(periods: &[PeriodBenefit]) -> Html {
     let scores = periods.iter().map(|period| Point {
         at: period.from,
         treated: period.total.treated.score,
@@ -75,18 +75,18 @@ const fn columns(subject: &str) -> [&str; 5] {
     ]
 }
 
-fn cells(comparison: &GroupComparison) -> Markup {
+fn cells(comparison: &GroupComparison) -> Html {
     html! { @for cell in [gain(comparison), score(comparison.treated), score(comparison.control), tokens(comparison)] { td.number { (cell) } } }
 }
 
-fn gain(comparison: &GroupComparison) -> Markup {
+fn gain(comparison: &GroupComparison) -> Html {
     html! { @if comparison.gain.is_some() { (chart::gain(comparison.gain.as_ref())) } @else { span.muted { "too little data" } } }
 }
 
-fn score(group: GroupScore) -> Markup {
+fn score(group: GroupScore) -> Html {
     html! { @if let Some(score) = group.score { (format!("{:.0} % ", score * 100.0)) } small.muted { (count_with_noun(group.runs, "run")) } }
 }
 
-fn tokens(comparison: &GroupComparison) -> Markup {
+fn tokens(comparison: &GroupComparison) -> Html {
     html! { @if let Some(tokens) = comparison.added_tokens { (format!("{tokens:.0}")) } }
 }

@@ -13,18 +13,18 @@ use anthill_contracts::ports::identity::{CallerRole, caller_id};
 use anthill_contracts::ports::store::{JobRow, TaskRow};
 use anthill_text::escape;
 use anthill_text::line::shorten;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::site::url_with_query;
 use crate::visit::Visit;
 use crate::widgets::{job_link, message, reasons, render_loaded, short_id, text, time};
 
-fn missing_permission(permission: &str) -> Markup {
+fn missing_permission(permission: &str) -> Html {
     html! { p.muted { "Answering this requires " (permission) "." } }
 }
 
 /// Renders a call with its exact arguments, and also returns the arguments as text.
-fn render_call(view: &CallView, request: &Markup) -> (Markup, String) {
+fn render_call(view: &CallView, request: &Html) -> (Html, String) {
     let CallRow {
         tool,
         job_id,
@@ -57,7 +57,7 @@ fn render_call(view: &CallView, request: &Markup) -> (Markup, String) {
     (markup, arguments)
 }
 
-pub(super) fn approval(visit: &Visit, view: &CallView, request: &Markup) -> Markup {
+pub(super) fn approval(visit: &Visit, view: &CallView, request: &Html) -> Html {
     let (Some(approval), (shown, arguments)) = (&view.row.approval, render_call(view, request)) else {
         return html! {};
     };
@@ -99,7 +99,7 @@ pub(super) fn approval(visit: &Visit, view: &CallView, request: &Markup) -> Mark
     }
 }
 
-pub(super) fn effect_in_doubt(visit: &Visit, view: &CallView, request: &Markup) -> Markup {
+pub(super) fn effect_in_doubt(visit: &Visit, view: &CallView, request: &Html) -> Html {
     let findings = [
         ("done", "It took effect"),
         ("failed", "It had no effect: report a failure to the agent"),
@@ -124,14 +124,14 @@ pub(super) fn effect_in_doubt(visit: &Visit, view: &CallView, request: &Markup) 
     }
 }
 
-fn heading(job: &JobRow) -> Markup {
+fn heading(job: &JobRow) -> Html {
     html! {
         h3 { a href={ "jobs/" (job.job_id) } { (job.name) } " " (short_id(job.job_id)) }
         p.muted { (shorten(&job.goal, 200)) " · tenant " (job.tenant) }
     }
 }
 
-pub(super) fn question(visit: &Visit, job: &JobRow, task: &TaskRow) -> Markup {
+pub(super) fn question(visit: &Visit, job: &JobRow, task: &TaskRow) -> Html {
     let Some(question) = &task.question else {
         return html! {};
     };
@@ -156,7 +156,7 @@ pub(super) fn question(visit: &Visit, job: &JobRow, task: &TaskRow) -> Markup {
 }
 
 /// Renders a job that a budget or a fault has stopped.
-pub(super) fn stopped_job(visit: &Visit, job: &JobRow, why: &Result<JobExplanation, UserError>) -> Markup {
+pub(super) fn stopped_job(visit: &Visit, job: &JobRow, why: &Result<JobExplanation, UserError>) -> Html {
     let resume = format!("jobs/{}/resume", job.job_id);
     html! {
         article.card id={ (job.job_id) "-" (job.epoch) } data-keep {
@@ -174,7 +174,7 @@ pub(super) fn stopped_job(visit: &Visit, job: &JobRow, why: &Result<JobExplanati
     }
 }
 
-fn raise_limit_fields(job: &JobRow, dimension: Dimension) -> Markup {
+fn raise_limit_fields(job: &JobRow, dimension: Dimension) -> Html {
     let used = job.spent.get(dimension);
     let (used, example) = match dimension {
         Dimension::Usd => (Usd(used).to_string(), "such as 2.50"),

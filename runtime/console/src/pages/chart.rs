@@ -4,7 +4,7 @@
 use anthill_api::trend::{ArmTotals, Trend};
 use anthill_contracts::knowledge::report::Interval;
 use anthill_contracts::ports::clock::Timestamp;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::widgets::{table, time};
 
@@ -45,7 +45,7 @@ const TOKENS: Measure = Measure {
 };
 
 /// Renders the cost per successful task of recent jobs, if any tasks were scored.
-pub(super) fn job_costs(Trend { periods, .. }: &Trend) -> Markup {
+pub(super) fn job_costs(Trend { periods, .. }: &Trend) -> Html {
     let is_priced = periods
         .iter()
         .any(|period| period.treated.usd_micro + period.control.usd_micro > 0);
@@ -79,7 +79,7 @@ pub(super) fn job_costs(Trend { periods, .. }: &Trend) -> Markup {
 }
 
 /// Renders a line chart with one line each for the treatment and control groups.
-pub(super) fn line_chart(periods: &[Point], measure: &Measure) -> Markup {
+pub(super) fn line_chart(periods: &[Point], measure: &Measure) -> Html {
     let series: [(&str, Vec<_>); 2] = [
         ("treated", periods.iter().map(|period| period.treated).collect()),
         ("control", periods.iter().map(|period| period.control).collect()),
@@ -118,7 +118,7 @@ pub(super) fn line_chart(periods: &[Point], measure: &Measure) -> Markup {
 }
 
 /// Renders a gain in percentage points with its 95 % interval.
-pub(super) fn gain(gain: Option<&Interval>) -> Markup {
+pub(super) fn gain(gain: Option<&Interval>) -> Html {
     let Some(Interval { mean, low, high }) = gain else {
         return html! { span.muted { "not measured" } };
     };

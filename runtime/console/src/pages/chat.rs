@@ -2,7 +2,7 @@
 
 use anthill_contracts::ports::conversations::{ConversationEntry, ConversationEvent, MessageSource};
 use anthill_contracts::ports::store::JobStatus;
-use maud::{Markup, html};
+use maud::{Html, html};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::markdown;
@@ -16,7 +16,7 @@ pub(super) fn api_path(key: &str) -> String {
 }
 
 /// Renders a message, a reply or a note. Other entries are rendered as nothing.
-pub(super) fn entry(entry: &ConversationEntry) -> Markup {
+pub(super) fn entry(entry: &ConversationEntry) -> Html {
     let (class, body, caption) = match &entry.event {
         ConversationEvent::Message {
             text: words, from, ..
@@ -49,7 +49,7 @@ pub(super) fn entry(entry: &ConversationEntry) -> Markup {
             to, rating, comment, ..
         } => (
             "note",
-            comment.as_deref().map(text).unwrap_or_default(),
+            comment.as_deref().map_or_default(text),
             html! { "Feedback on the reply to message " (to) ": " (rating.as_str()) },
         ),
         _ => return html! {},

@@ -8,7 +8,7 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::ports::calls::CallView;
 use anthill_contracts::ports::conversations::{ConversationEntry, ConversationRow};
 use anthill_contracts::ports::identity::CallerRole;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::chat;
 use crate::layout::PageContent;
@@ -17,7 +17,7 @@ use crate::widgets::{cost, job_link, render_loaded, table, tenant_field, time};
 
 /// Returns the calls that are waiting for approval, optionally filtered by job.
 async fn waiting_calls(visit: &Visit, job_id: Option<JobId>) -> Result<Vec<CallView>, UserError> {
-    let job = job_id.map(|job_id| job_id.to_string()).unwrap_or_default();
+    let job = job_id.map_or_default(|job_id| job_id.to_string());
     let page: Page<CallView> = visit
         .api
         .get("approvals", &[("job_id", &job), ("limit", "1000")])
@@ -26,7 +26,7 @@ async fn waiting_calls(visit: &Visit, job_id: Option<JobId>) -> Result<Vec<CallV
 }
 
 /// Renders a link to each approval that a conversation waits for.
-fn approval_links(visit: &Visit, row: &ConversationRow, calls: &[CallView]) -> Markup {
+fn approval_links(visit: &Visit, row: &ConversationRow, calls: &[CallView]) -> Html {
     html! { @for call in calls.iter().filter(|call| Some(call.row.job_id) == row.job_id) {
         a href=(visit.link("./", &[("job", &call.row.job_id.to_string())])) { "Approval of " code { (call.row.tool) } } " "
     } }

@@ -8,7 +8,7 @@ use anthill_contracts::ports::identity::CallerRole;
 use anthill_contracts::ports::inspection::{DaemonActivity, TriggerStatus, WebhookStatus};
 use anthill_contracts::ports::operations::{DaemonHealth, Degradation, Hold, TenantRow, WorkScope};
 use anthill_text::humanize::count;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::switches;
 use crate::layout::PageContent;
@@ -59,8 +59,8 @@ pub(super) async fn page(visit: &Visit) -> PageContent {
     PageContent::live("Fleet", content)
 }
 
-fn restrictions(visit: &Visit, holds: &[Hold], levels: &[Degradation]) -> Markup {
-    let row = |scope: &WorkScope, tenant: Option<&TenantId>, what: Markup, action: &str, name: &str| {
+fn restrictions(visit: &Visit, holds: &[Hold], levels: &[Degradation]) -> Html {
+    let row = |scope: &WorkScope, tenant: Option<&TenantId>, what: Html, action: &str, name: &str| {
         let tenant = tenant.map_or("", TenantId::as_str);
         let least = if matches!(scope, WorkScope::Job(_)) {
             CallerRole::Developer
@@ -87,7 +87,7 @@ fn restrictions(visit: &Visit, holds: &[Hold], levels: &[Degradation]) -> Markup
     )
 }
 
-fn budgets(tenants: &[TenantRow]) -> Markup {
+fn budgets(tenants: &[TenantRow]) -> Html {
     let usage = |spent: &Amount, limits: &BudgetLimits| {
         html! { td.number {
             (cost(spent))
@@ -117,7 +117,7 @@ fn budgets(tenants: &[TenantRow]) -> Markup {
     )
 }
 
-fn nodes_table(nodes: &[FleetNode]) -> Markup {
+fn nodes_table(nodes: &[FleetNode]) -> Html {
     let rows = html! { @for node in nodes { tr {
         td.main { (node.name) " " small.muted { (node.address) } @if let Some(problem) = &node.problem { div.muted { (problem) } } }
         td {
@@ -135,7 +135,7 @@ fn nodes_table(nodes: &[FleetNode]) -> Markup {
     )
 }
 
-fn leases(activity: &DaemonActivity) -> Markup {
+fn leases(activity: &DaemonActivity) -> Html {
     let rows = html! { @for lease in activity.leases.iter().take(LEASES_MAX) {
         tr { td { (job_link(lease.job_id)) } td { (lease.tenant) } td { (if lease.node.is_empty() { "this daemon" } else { &lease.node }) } }
     } };
@@ -145,7 +145,7 @@ fn leases(activity: &DaemonActivity) -> Markup {
     }
 }
 
-fn providers(activity: &DaemonActivity) -> Markup {
+fn providers(activity: &DaemonActivity) -> Html {
     let rows = html! { @for provider in &activity.providers { tr {
         td { (provider.name) }
         td.text { @match provider.failing_since {
@@ -160,7 +160,7 @@ fn providers(activity: &DaemonActivity) -> Markup {
     )
 }
 
-fn workers(activity: &DaemonActivity) -> Markup {
+fn workers(activity: &DaemonActivity) -> Html {
     let rows = html! { @for group in &activity.workers { tr {
         td { (group.role) } td { (group.tenant) } @for number in [group.polling, group.leased, group.queued] { td.number { (count(number)) } }
     } } };
@@ -170,7 +170,7 @@ fn workers(activity: &DaemonActivity) -> Markup {
     }
 }
 
-fn triggers(all: &[TriggerStatus]) -> Markup {
+fn triggers(all: &[TriggerStatus]) -> Html {
     let rows = html! { @for trigger in all { tr {
         td.main { (trigger.name) @if let Some(problem) = &trigger.problem { div { (badge("failing")) " " (message(problem)) } } }
         td { code { @match &trigger.schedule { Some(schedule) => (schedule), None => { "POST /hooks/" (trigger.name) } } } }
@@ -184,7 +184,7 @@ fn triggers(all: &[TriggerStatus]) -> Markup {
     )
 }
 
-fn webhooks(all: &[WebhookStatus]) -> Markup {
+fn webhooks(all: &[WebhookStatus]) -> Html {
     let rows = html! { @for endpoint in all { tr {
         td { (endpoint.name) }
         td.main { @match &endpoint.problem { Some(problem) => { (badge("failing")) " " (message(problem)) }, None => (badge("ok")) } }

@@ -4,7 +4,7 @@ use anthill_api::tree::{JobTaskTree, NodeTotals};
 use anthill_contracts::job::budget::Usd;
 use anthill_contracts::job::plan::{Plan, PlanNode};
 use anthill_text::line::shorten;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::visit::Visit;
 
@@ -49,7 +49,7 @@ fn positions(nodes: usize, edges: &[(usize, usize)]) -> Vec<(usize, usize)> {
         .collect()
 }
 
-pub(super) fn plan(visit: &Visit, plan: &Plan, tree: Option<&JobTaskTree>) -> Markup {
+pub(super) fn plan(visit: &Visit, plan: &Plan, tree: Option<&JobTaskTree>) -> Html {
     let edges = edges(plan);
     let places = positions(plan.nodes.len(), &edges);
     let (right, bottom) = places
@@ -73,7 +73,7 @@ pub(super) fn plan(visit: &Visit, plan: &Plan, tree: Option<&JobTaskTree>) -> Ma
     } }
 }
 
-fn node_box(node: &PlanNode, totals: Option<&NodeTotals>) -> Markup {
+fn node_box(node: &PlanNode, totals: Option<&NodeTotals>) -> Html {
     let state = match totals {
         Some(totals) if totals.failed > 0 => "failed",
         Some(totals) if totals.running > 0 => "running",

@@ -10,7 +10,7 @@ use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::calls::CallView;
 use anthill_contracts::ports::services::JobView;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{cards, requests};
 use crate::layout::PageContent;
@@ -26,7 +26,7 @@ const RUNNING_MAX: usize = 50;
 /// The cards of one kind.
 #[derive(Default)]
 struct Cards {
-    shown: Vec<Markup>,
+    shown: Vec<Html>,
     has_more: bool,
     problem: Option<UserError>,
 }
@@ -99,9 +99,9 @@ async fn call_cards(
     path: &str,
     state: &str,
     job: Option<JobId>,
-    card: fn(&Visit, &CallView, &Markup) -> Markup,
+    card: fn(&Visit, &CallView, &Html) -> Html,
 ) -> Cards {
-    let job = job.map(|job_id| job_id.to_string()).unwrap_or_default();
+    let job = job.map_or_default(|job_id| job_id.to_string());
     let limit = CARDS_MAX.to_string();
     match visit
         .api

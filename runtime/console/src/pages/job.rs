@@ -9,7 +9,7 @@ use anthill_contracts::ports::services::JobView;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
 use anthill_text::humanize::count_with_noun;
 use anthill_text::line::shorten;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{artifacts, jobs, outputs, overview, transcript, verdict};
 use crate::layout::PageContent;
@@ -79,7 +79,7 @@ pub(super) async fn page(
     }))
 }
 
-async fn compare(visit: &Visit, job: &JobRow) -> Markup {
+async fn compare(visit: &Visit, job: &JobRow) -> Html {
     let api = visit.api.for_tenant(job.tenant.as_str());
     let recent = api
         .get::<Page<JobView>>(
@@ -102,7 +102,7 @@ async fn compare(visit: &Visit, job: &JobRow) -> Markup {
         .or_else(|| others.iter().find(|other| other.job_id < job.job_id))
         .or(others.last());
     let other = match visit.query.get("with") {
-        "" => previous.map(|other| other.job_id.to_string()).unwrap_or_default(),
+        "" => previous.map_or_default(|other| other.job_id.to_string()),
         chosen => chosen.to_owned(),
     };
     html! {
@@ -116,7 +116,7 @@ async fn compare(visit: &Visit, job: &JobRow) -> Markup {
     }
 }
 
-fn comparison(comparison: &JobComparison) -> Markup {
+fn comparison(comparison: &JobComparison) -> Html {
     let jobs = html! { @for (name, job) in ["Other", "This"].into_iter().zip(&comparison.jobs) {
         tr { td { (name) " " (job_link(job.job_id)) } td { (jobs::status(job)) } td.number { (cost(&job.spent)) } td.number { (score(job.score.as_ref())) } }
     } };

@@ -9,7 +9,7 @@ use anthill_contracts::ports::services::{BundleRow, JobView};
 use anthill_contracts::ports::store::{JobRow, JobStatus};
 use anthill_text::humanize::{count, count_with_noun};
 use anthill_text::line::shorten;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::actions::BULK_JOBS_MAX;
 use crate::layout::PageContent;
@@ -112,7 +112,7 @@ pub(super) async fn list(visit: &Visit) -> PageContent {
     PageContent::live("Jobs", content)
 }
 
-fn rows<'a>(visit: &Visit, jobs: impl Iterator<Item = &'a JobView>, if_empty: &str) -> Markup {
+fn rows<'a>(visit: &Visit, jobs: impl Iterator<Item = &'a JobView>, if_empty: &str) -> Html {
     let rows = html! { @for JobView { row: job, is_queued, .. } in jobs {
         tr id=(job.job_id) {
             td.main {
@@ -134,7 +134,7 @@ fn rows<'a>(visit: &Visit, jobs: impl Iterator<Item = &'a JobView>, if_empty: &s
     )
 }
 
-pub(super) fn status(job: &JobRow) -> Markup {
+pub(super) fn status(job: &JobRow) -> Html {
     html! {
         (badge(job.status.as_str())) @if job.draft { " " (badge("draft")) }
         @if job.trouble.is_some() && job.status != JobStatus::Failed { " " span.badge.warn { "with failures" } }

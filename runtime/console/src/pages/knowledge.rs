@@ -11,7 +11,7 @@ use anthill_contracts::ports::fleet::FleetNode;
 use anthill_contracts::ports::identity::CallerRole;
 use anthill_text::humanize::{count, count_with_noun};
 use anthill_text::line::shorten;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::benefit;
 use super::chart::{self, gain};
@@ -68,7 +68,7 @@ pub(super) async fn list(visit: &Visit) -> PageContent {
     PageContent::live("Knowledge", content)
 }
 
-fn lessons(visit: &Visit, rows: &[&SignalRow]) -> Markup {
+fn lessons(visit: &Visit, rows: &[&SignalRow]) -> Html {
     let rows = html! { @for row in rows { tr id=(row.signal) {
         td.main { a href=(visit.link(&format!("knowledge/{}", row.signal), &[])) { (shorten(&signal_text(&row.body), 160)) } div.muted { (row.scope) " · " (row.source) } }
         td { (badge(row.state.as_str())) @if row.pinned { " " (badge("pinned")) } }

@@ -4,7 +4,7 @@ use anthill_contracts::job::document::SkippedFile;
 use anthill_contracts::ports::inspection::CitedSource;
 use anthill_contracts::ports::store::JobRow;
 use anthill_text::humanize::{count, count_with_noun};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use crate::markdown;
@@ -40,11 +40,11 @@ struct Citation {
     location: Option<String>,
 }
 
-pub(super) fn download_link(job: &JobRow, digest: &str, name: &str) -> Markup {
+pub(super) fn download_link(job: &JobRow, digest: &str, name: &str) -> Html {
     html! { p { a.button href={ "jobs/" (job.job_id) "/bodies/" (digest) } download=(name) { "Download" } } }
 }
 
-pub(super) async fn result(visit: &Visit, job: &JobRow) -> Markup {
+pub(super) async fn result(visit: &Visit, job: &JobRow) -> Html {
     if let Some(rows) = super::rows::content(visit, job).await {
         return rows;
     }
@@ -71,7 +71,7 @@ pub(super) async fn result(visit: &Visit, job: &JobRow) -> Markup {
 }
 
 /// Renders a result or an artifact as Markdown, or as its source if the query asks for that.
-pub(super) fn document(visit: &Visit, body: &[u8]) -> Markup {
+pub(super) fn document(visit: &Visit, body: &[u8]) -> Html {
     let source = serde_json::from_slice(body).unwrap_or_else(|_| String::from_utf8_lossy(body).into_owned());
     html! {
         (markdown::form_switch(visit, ""))
@@ -79,7 +79,7 @@ pub(super) fn document(visit: &Visit, body: &[u8]) -> Markup {
     }
 }
 
-fn brief(job: &JobRow, brief: &Brief) -> Markup {
+fn brief(job: &JobRow, brief: &Brief) -> Html {
     let source = |number: u32| format!("jobs/{}/citations/{number}#quote", job.job_id);
     html! {
         @if !brief.skipped.is_empty() { details.banner open[brief.skipped.len() < 10] {
@@ -101,7 +101,7 @@ fn brief(job: &JobRow, brief: &Brief) -> Markup {
     }
 }
 
-pub(super) async fn citation(visit: &Visit, job: &JobRow, number: &str) -> Markup {
+pub(super) async fn citation(visit: &Visit, job: &JobRow, number: &str) -> Html {
     let source = visit
         .api
         .get::<CitedSource>(&format!("jobs/{}/citations/{number}", job.job_id), &[])

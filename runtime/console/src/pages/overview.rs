@@ -8,7 +8,7 @@ use anthill_contracts::job::plan::Plan;
 use anthill_contracts::ports::store::{JobRow, JobStatus, TaskRow};
 use anthill_text::humanize::{self, count, count_with_noun};
 use anthill_text::line::shorten;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::task_tree::{state, task_link};
 use super::{graph, rerun, transcript};
@@ -18,7 +18,7 @@ use crate::widgets::{cost, has_inbox_card, message, reasons, render_loaded, scor
 /// A job with at most this many tasks needs no list beside its tree, which shows them all.
 const UNLISTED_TASKS_MAX: u64 = 8;
 
-pub(super) async fn content(visit: &Visit, job: &JobRow) -> Markup {
+pub(super) async fn content(visit: &Visit, job: &JobRow) -> Html {
     let [why, plan, tree] = ["why", "plan", "tree"].map(|part| format!("jobs/{}/{part}", job.job_id));
     let query = &visit.query;
     let filter = ["only", "node", "from"].map(|name| (name, query.get(name)));
@@ -68,7 +68,7 @@ pub(super) async fn content(visit: &Visit, job: &JobRow) -> Markup {
                 a.button.primary href={ "./?job=" (job.job_id) } { "Answer in Needs me" }
             }
         } }))) }
-        @if job.tasks > 0 { (section("Tasks and steps", render_loaded(&transcript::overview_tree(visit, job).await, Markup::clone))) }
+        @if job.tasks > 0 { (section("Tasks and steps", render_loaded(&transcript::overview_tree(visit, job).await, Html::clone))) }
         @if !plan.as_ref().is_ok_and(|plan| plan.nodes.len() <= 1) { (section("Plan", render_loaded(&plan, |plan| graph::plan(visit, plan, tree.as_ref().ok())))) }
         @if is_listed { (section("Task list", render_loaded(&tree, |tree| task_list(visit, job, tree)))) }
         @if !delegates { (section("Supervision tree", render_loaded(&tree, |tree| supervision(visit, job, tree)))) }
@@ -77,7 +77,7 @@ pub(super) async fn content(visit: &Visit, job: &JobRow) -> Markup {
 }
 
 /// Renders each failure with a link to its task.
-fn failures(job_id: JobId, trouble: &FailureSummary) -> Markup {
+fn failures(job_id: JobId, trouble: &FailureSummary) -> Html {
     let task_page = |task_id| format!("jobs/{job_id}/tasks/{task_id}");
     html! { div.problem {
         @for task in &trouble.tasks {
@@ -92,7 +92,7 @@ fn failures(job_id: JobId, trouble: &FailureSummary) -> Markup {
     } }
 }
 
-fn task_list(visit: &Visit, job: &JobRow, tree: &JobTaskTree) -> Markup {
+fn task_list(visit: &Visit, job: &JobRow, tree: &JobTaskTree) -> Html {
     let query = &visit.query;
     let link =
         |changes: &[(&str, &str)]| format!("{}#task-list", visit.link_with_query(&visit.path, changes));
@@ -126,7 +126,7 @@ fn task_list(visit: &Visit, job: &JobRow, tree: &JobTaskTree) -> Markup {
     }
 }
 
-fn supervision(visit: &Visit, job: &JobRow, tree: &JobTaskTree) -> Markup {
+fn supervision(visit: &Visit, job: &JobRow, tree: &JobTaskTree) -> Html {
     let restarts =
         |number: u64| html! { @if number > 0 { span.badge.warn { (count_with_noun(number, "restart")) } } };
     html! { div.card { ul.tree { li {

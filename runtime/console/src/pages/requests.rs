@@ -14,7 +14,7 @@ use anthill_contracts::ports::calls::CallRow;
 use anthill_contracts::ports::conversations::{ConversationEntry, ConversationEvent, ConversationRow};
 use anthill_contracts::ports::services::JobView;
 use anthill_text::line::shorten;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::chat;
 use crate::api::Api;
@@ -30,14 +30,14 @@ const REQUEST_CHARS_MAX: usize = 2000;
 /// The batches of tables that one page has read, because its calls often come from the same one.
 pub(super) type Batches = BTreeMap<(JobId, usize), BatchResults>;
 
-pub(super) async fn behind(api: &Api, call: &CallRow, batches: &mut Batches) -> Markup {
+pub(super) async fn behind(api: &Api, call: &CallRow, batches: &mut Batches) -> Html {
     render_loaded(
         &load(&api.for_tenant(call.tenant.as_str()), call, batches).await,
-        Markup::clone,
+        Html::clone,
     )
 }
 
-async fn load(api: &Api, call: &CallRow, batches: &mut Batches) -> Result<Markup, UserError> {
+async fn load(api: &Api, call: &CallRow, batches: &mut Batches) -> Result<Html, UserError> {
     let job = api
         .get::<JobView>(&format!("jobs/{}", call.job_id), &[])
         .await?
@@ -93,7 +93,7 @@ async fn load(api: &Api, call: &CallRow, batches: &mut Batches) -> Result<Markup
 }
 
 /// Renders the cells that a task's agent was given, if the task is a row of a table.
-async fn table_row(api: &Api, job_id: JobId, task_id: TaskId, batches: &mut Batches) -> Option<Markup> {
+async fn table_row(api: &Api, job_id: JobId, task_id: TaskId, batches: &mut Batches) -> Option<Html> {
     let position = (0..)
         .take(ITEMS_MAX)
         .position(|position| TaskId::derive(job_id, ROWS_NODE, Some(position)) == task_id)?;

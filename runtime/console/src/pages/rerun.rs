@@ -5,14 +5,14 @@ use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::ports::identity::{Caller, CallerRole};
 use anthill_contracts::ports::store::{JobRow, JobStatus, TaskRow};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::Value;
 
 use crate::visit::Visit;
 use crate::widgets::section;
 
 /// Renders the forms that apply to a job, or to one of its tasks.
-pub(super) async fn forms(visit: &Visit, job: &JobRow, task: Option<&TaskRow>) -> Markup {
+pub(super) async fn forms(visit: &Visit, job: &JobRow, task: Option<&TaskRow>) -> Html {
     let id = job.job_id;
     if !visit.has_role(CallerRole::Developer)
         || job.status == JobStatus::Running
@@ -62,7 +62,7 @@ pub(super) async fn forms(visit: &Visit, job: &JobRow, task: Option<&TaskRow>) -
 }
 
 /// Renders a download link for the eval file, or, if the job has documents, the command that also copies them.
-async fn eval_download(visit: &Visit, job: &JobRow) -> Markup {
+async fn eval_download(visit: &Visit, job: &JobRow) -> Html {
     let id = job.job_id;
     let first = visit
         .api

@@ -5,7 +5,7 @@ use anthill_contracts::ports::identity::CallerRole;
 use anthill_contracts::ports::rollouts::{
     RollbackEvidence, Rollout, RolloutStage, RolloutTally, ShadowReport,
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::layout::PageContent;
 use crate::site::url_with_query;
@@ -29,7 +29,7 @@ pub(super) async fn page(visit: &Visit) -> PageContent {
     PageContent::live("Rollouts", html! { h1 { "Rollouts" } (content) })
 }
 
-async fn card(visit: &Visit, rollout: &Rollout) -> Markup {
+async fn card(visit: &Visit, rollout: &Rollout) -> Html {
     let tenant = rollout.tenant.as_ref().map_or("", TenantId::as_str);
     let path = format!("bundles/{}/rollout", rollout.bundle);
     let may_steer = visit.has_role(if tenant.is_empty() {
@@ -70,7 +70,7 @@ async fn card(visit: &Visit, rollout: &Rollout) -> Markup {
     }
 }
 
-fn versions(rollout: &Rollout, tallies: [RolloutTally; 2]) -> Markup {
+fn versions(rollout: &Rollout, tallies: [RolloutTally; 2]) -> Html {
     let [stable, candidate] = tallies.map(|tally| tally.figures());
     let rows = html! { @for (position, name) in RolloutTally::FIGURES.iter().enumerate() {
         tr { td { (name) } td.number { (stable[position]) } td.number { (candidate[position]) } }
@@ -86,7 +86,7 @@ fn versions(rollout: &Rollout, tallies: [RolloutTally; 2]) -> Markup {
     )
 }
 
-fn shadows(rollout: &Rollout, report: &ShadowReport) -> Markup {
+fn shadows(rollout: &Rollout, report: &ShadowReport) -> Html {
     let rows = html! { @for pair in report.differing().into_iter().take(PAIRS_MAX) {
         tr {
             td { (job_link(pair.live.job_id)) }

@@ -6,7 +6,7 @@ use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::identity::CallerRole;
 use anthill_contracts::ports::store::JobRow;
 use anthill_text::line::shorten;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::corrections::{self, RowPosition};
 use crate::visit::Visit;
@@ -31,14 +31,14 @@ const LINE_BYTES_MAX: usize = 20;
 struct RowPage {
     rows: Vec<(RowPosition, RowResult)>,
     /// The correction form of the row that the query names.
-    form: Option<(RowPosition, Markup)>,
+    form: Option<(RowPosition, Html)>,
     /// The label of the last row that was examined.
     last: String,
     next: Option<RowPosition>,
 }
 
 /// Returns a page of rows and a link to the file, if the job has a table.
-pub(super) async fn content(visit: &Visit, job: &JobRow) -> Option<Markup> {
+pub(super) async fn content(visit: &Visit, job: &JobRow) -> Option<Html> {
     let from = RowPosition::parse(visit.query.get("from")).unwrap_or_default();
     let batch = from.read_batch(&visit.api, &job.job_id.to_string()).await.ok()?;
     let layout = batch.layout.clone();
@@ -116,7 +116,7 @@ fn can_correct(visit: &Visit, row: &RowResult) -> bool {
 }
 
 /// Renders each row as its label, status, answers and expected value, the cells that the agent got, and the rest.
-fn rows_table(visit: &Visit, layout: &RowLayout, page: &RowPage) -> Markup {
+fn rows_table(visit: &Visit, layout: &RowLayout, page: &RowPage) -> Html {
     let names = layout.names();
     let inputs = layout.header.columns.len();
     let status = names.len() - 2;

@@ -8,7 +8,7 @@ use anthill_contracts::job::budget::Usd;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::inspection::{BundleSpending, SpendingReport};
 use anthill_text::humanize::{count, count_with_noun};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::layout::PageContent;
 use crate::visit::Visit;
@@ -77,7 +77,7 @@ pub(super) async fn page(visit: &Visit) -> PageContent {
     PageContent::non_live("Spending", content)
 }
 
-fn charts(visit: &Visit, spending: &SpendingReport, days: u64) -> Markup {
+fn charts(visit: &Visit, spending: &SpendingReport, days: u64) -> Html {
     let is_chosen = |filter: &str, name: &str| ["", name].contains(&visit.query.get(filter));
     let rows: Vec<_> = spending
         .rows
@@ -112,7 +112,7 @@ fn date(day: Timestamp) -> String {
     day.to_string().chars().take(10).collect()
 }
 
-fn daily_chart(sums: &BTreeMap<String, CostSum>, since: Timestamp, days: u64) -> Markup {
+fn daily_chart(sums: &BTreeMap<String, CostSum>, since: Timestamp, days: u64) -> Html {
     let most = sums.values().copied().max().unwrap_or_default();
     let date_at = |index: u64| date(Timestamp(since.0 + index * DAY_MS));
     let stats = html! { @for (day, sum) in sums.iter().rev() { tr { td { (day) } td.number { (sum.usd()) } td.number { (count(sum.tokens)) } } } };
@@ -138,7 +138,7 @@ fn bar_chart(
     sums: BTreeMap<String, CostSum>,
     total: CostSum,
     unnamed: &str,
-) -> Markup {
+) -> Html {
     let mut sums = Vec::from_iter(sums);
     sums.sort_by_key(|(_, sum)| Reverse(*sum));
     let rows = html! { @for (name, sum) in &sums { tr {

@@ -3,7 +3,7 @@
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::degradation::DegradationLevel;
 use anthill_contracts::ports::operations::WorkScope;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::layout::PageContent;
 use crate::site::invalid_request;
@@ -11,7 +11,7 @@ use crate::visit::Visit;
 use crate::widgets::{select, tenant_field};
 
 /// Renders the forms that lead to the confirmation pages.
-pub(super) async fn forms(visit: &Visit) -> Markup {
+pub(super) async fn forms(visit: &Visit) -> Html {
     let levels = DegradationLevel::ALL.map(|level| {
         (
             u8::from(level).to_string(),

@@ -7,7 +7,7 @@ use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::store::{JobRow, TaskRow};
 use anthill_text::humanize::{self, count_with_noun};
 use anthill_text::line::shorten;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::time_axis::TimeAxis;
 use crate::site::url_with_query;
@@ -21,11 +21,11 @@ pub(super) struct TaskTree<'a> {
     pub(super) job: &'a JobRow,
     pub(super) axis: &'a TimeAxis,
     /// The expanded task, and its steps rendered as list items.
-    pub(super) open: Option<(TaskId, Markup)>,
+    pub(super) open: Option<(TaskId, Html)>,
 }
 
 impl TaskTree<'_> {
-    pub(super) fn render(&self, team: &[TeamMember]) -> Markup {
+    pub(super) fn render(&self, team: &[TeamMember]) -> Html {
         html! { nav.card.lanes aria-label="Tasks and steps" {
             (self.axis.header())
             ul.tree { (self.render_level(team)) }
@@ -34,7 +34,7 @@ impl TaskTree<'_> {
     }
 
     /// Renders the tasks in `team` that have the same depth as the first, each followed by its descendants.
-    fn render_level(&self, team: &[TeamMember]) -> Markup {
+    fn render_level(&self, team: &[TeamMember]) -> Html {
         let depth = team.first().map_or(0, |first| first.depth);
         let branches: Vec<_> = team.chunk_by(|_, next| next.depth > depth).collect();
         html! { @for items in branches.chunk_by(|one, next| one[0].task.node == next[0].task.node) {
@@ -59,7 +59,7 @@ impl TaskTree<'_> {
         listed
     }
 
-    fn render_branch(&self, member: &TeamMember, below: &[TeamMember]) -> Markup {
+    fn render_branch(&self, member: &TeamMember, below: &[TeamMember]) -> Html {
         let task = &member.task;
         let steps = self.steps(task);
         html! {
@@ -79,7 +79,7 @@ impl TaskTree<'_> {
         }
     }
 
-    fn steps(&self, task: &TaskRow) -> Option<&Markup> {
+    fn steps(&self, task: &TaskRow) -> Option<&Html> {
         self.open
             .as_ref()
             .filter(|(task_id, _)| *task_id == task.task_id)
@@ -96,17 +96,17 @@ impl TaskTree<'_> {
     }
 }
 
-pub(super) fn task_link(job: &JobRow, task: &TaskRow) -> Markup {
+pub(super) fn task_link(job: &JobRow, task: &TaskRow) -> Html {
     task_link_in_job(job.job_id, task)
 }
 
-fn task_link_in_job(job_id: JobId, task: &TaskRow) -> Markup {
+fn task_link_in_job(job_id: JobId, task: &TaskRow) -> Html {
     let (job_id, task_id) = step_location(job_id, task);
     html! { a href={ "jobs/" (job_id) "/tasks/" (task_id) } { (task.node) @if let Some(label) = &task.label { " · " (shorten(label, 60)) } } }
 }
 
 /// Renders a task's state. A task that has started and is pending again is shown as waiting.
-pub(super) fn state(task: &TaskRow) -> Markup {
+pub(super) fn state(task: &TaskRow) -> Html {
     badge(if task.status == TaskStatus::Pending && task.attempt > 0 {
         "waiting"
     } else {

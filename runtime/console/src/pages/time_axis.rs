@@ -10,7 +10,7 @@ use anthill_contracts::job::wait::DELEGATE;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::JobRow;
 use anthill_text::humanize;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::visit::Visit;
 
@@ -65,7 +65,7 @@ impl TimeAxis {
     }
 
     /// Renders the legend and the axis's labels.
-    pub(super) fn header(&self) -> Markup {
+    pub(super) fn header(&self) -> Html {
         html! {
             div.lane.scale {
                 span.legend { span.model { "Model" } span.tool { "Tool" } span.waits { "Delegation" } span.bad { "Failed" } }
@@ -76,7 +76,7 @@ impl TimeAxis {
     }
 
     /// Renders a line from a task's start to its end, with a bar for each of its steps.
-    pub(super) fn task_bars(&self, member: &TeamMember) -> Markup {
+    pub(super) fn task_bars(&self, member: &TeamMember) -> Html {
         let task = &member.task;
         let (job_id, task_id) = step_location(member.job_id, task);
         let mut steps: Vec<_> = self.steps.get(&task_id).into_iter().flatten().collect();
@@ -91,17 +91,16 @@ impl TimeAxis {
         })
     }
 
-    pub(super) fn step_bar(&self, task_id: TaskId, step_id: StepId) -> Markup {
+    pub(super) fn step_bar(&self, task_id: TaskId, step_id: StepId) -> Html {
         let mut steps = self.steps.get(&task_id).into_iter().flatten();
         track(
             &steps
                 .find(|span| span.step_id == step_id)
-                .map(|span| self.bar(span))
-                .unwrap_or_default(),
+                .map_or_default(|span| self.bar(span)),
         )
     }
 
-    fn bar(&self, span: &StepSpan) -> Markup {
+    fn bar(&self, span: &StepSpan) -> Html {
         let (class, name) = match &span.kind {
             StepKind::Model { model, .. } => ("model", model),
             StepKind::Tool { tool, ok: false, .. } => ("bad", tool),
@@ -124,6 +123,6 @@ impl TimeAxis {
 }
 
 /// The bars only repeat the durations beside them, so screen readers skip them.
-fn track(bars: &Markup) -> Markup {
+fn track(bars: &Html) -> Html {
     html! { svg.track viewBox={ "0 0 " (SCALE) " 12" } preserveAspectRatio="none" aria-hidden="true" { (bars) } }
 }

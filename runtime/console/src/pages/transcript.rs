@@ -10,7 +10,7 @@ use anthill_contracts::job::step::StepKind;
 use anthill_contracts::knowledge::report::SignalRow;
 use anthill_contracts::ports::store::JobRow;
 use anthill_text::humanize::{self, count_with_noun};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::knowledge::signal_text;
 use super::task_tree::{TaskTree, task_link};
@@ -26,7 +26,7 @@ use crate::widgets::{badge, cost, empty, job_link, section, short_id, stats, tex
 const OPENED_JOB_SIZE_MAX: u64 = 1000;
 
 /// Renders the page of a task.
-pub(super) async fn content(visit: &Visit, job: &JobRow, task_id: &str) -> Result<Markup, UserError> {
+pub(super) async fn content(visit: &Visit, job: &JobRow, task_id: &str) -> Result<Html, UserError> {
     let transcript = fetch_transcript(visit, job, task_id, visit.query.get("from")).await?;
     let task = &transcript.task;
     let team = fetch_team(visit, job).await?;
@@ -48,7 +48,7 @@ pub(super) async fn content(visit: &Visit, job: &JobRow, task_id: &str) -> Resul
 
 /// Renders the task tree for a job's overview, and below it the messages of the first task that has a failure. If there is
 /// none, they are those of the first task that has a step.
-pub(super) async fn overview_tree(visit: &Visit, job: &JobRow) -> Result<Markup, UserError> {
+pub(super) async fn overview_tree(visit: &Visit, job: &JobRow) -> Result<Html, UserError> {
     let team = fetch_team(visit, job).await?;
     let failed = job.trouble.iter().flat_map(|failure| {
         failure
@@ -103,7 +103,7 @@ fn tree(
     mut team: Vec<TeamMember>,
     axis: &TimeAxis,
     transcript: &Transcript,
-) -> Markup {
+) -> Html {
     let task = &transcript.task;
     // For a large job, the API lists only the first tasks, so this one may be missing.
     if team.iter().all(|member| member.task.task_id != task.task_id) {
@@ -129,7 +129,7 @@ fn tree(
     .render(&team)
 }
 
-async fn messages(visit: &Visit, job: &JobRow, transcript: &Transcript) -> Markup {
+async fn messages(visit: &Visit, job: &JobRow, transcript: &Transcript) -> Html {
     let Transcript {
         task,
         restarts,
@@ -170,7 +170,7 @@ async fn messages(visit: &Visit, job: &JobRow, transcript: &Transcript) -> Marku
 }
 
 /// Renders a message part. Role prompts and model responses are Markdown; text from users and tools is shown verbatim.
-fn render_part(job: &JobRow, part: &TranscriptPart, is_raw: bool) -> Markup {
+fn render_part(job: &JobRow, part: &TranscriptPart, is_raw: bool) -> Html {
     if let Some(attachment) = Attachment::parse(&part.text).filter(|_| part.name == ATTACHMENT_PART) {
         let url = format!("jobs/{}/attachments/{}", job.job_id, attachment.digest);
         return html! { p { @match attachment.size {

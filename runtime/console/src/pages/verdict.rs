@@ -2,13 +2,13 @@
 
 use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::ports::identity::CallerRole;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::visit::Visit;
 use crate::widgets::section;
 
 /// Renders the form, for people who may submit it.
-pub(super) fn form(visit: &Visit, job_id: JobId, task_id: Option<TaskId>) -> Markup {
+pub(super) fn form(visit: &Visit, job_id: JobId, task_id: Option<TaskId>) -> Html {
     let fields = html! {
         @if let Some(task_id) = task_id {
             p.muted { "Replaces a check's score, or an earlier verdict together with its answer and comment. An answer or a comment becomes a lesson for similar tasks." }

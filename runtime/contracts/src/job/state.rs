@@ -441,8 +441,7 @@ impl JobState {
         let tasks = self
             .nodes
             .get(node)
-            .map(|state| state.tasks.as_slice())
-            .unwrap_or_default();
+            .map_or_default(|state| state.tasks.as_slice());
         tasks
             .iter()
             .filter_map(|task_id| self.tasks.get(task_id)?.output)

@@ -166,7 +166,7 @@ fn extracted_tables_survive_splitting() {
         context = parsed.context;
     }
     assert_eq!(whole.len(), ROWS + 2);
-    assert!(parts == whole);
+    assert_eq!(parts, whole);
 }
 
 #[test]

@@ -325,7 +325,7 @@ fn a_tampered_request_is_rejected() {
     bolero::check!().for_each(move |bytes: &[u8]| {
         read(bytes, &nonce);
         let mut changed = sent.clone();
-        for pair in bytes.chunks_exact(2) {
+        for pair in bytes.as_chunks::<2>().0 {
             let at = usize::from(pair[0]) % changed.len();
             changed[at] = pair[1];
         }

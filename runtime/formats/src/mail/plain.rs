@@ -63,10 +63,7 @@ pub(super) fn write_separated(content: &str, text: &mut TextBuilder) -> Result<(
         let lines = content.lines().take(20);
         lines.filter(|line| line.contains(char::from(*separator))).count()
     };
-    let separator = [b',', b';', b'\t']
-        .into_iter()
-        .max_by_key(regularity)
-        .unwrap_or(b',');
+    let separator = b",;\t".iter().copied().max_by_key(regularity).unwrap_or(b',');
     let mut builder = csv::ReaderBuilder::new();
     builder.delimiter(separator).has_headers(false).flexible(true);
     let mut has_header = false;

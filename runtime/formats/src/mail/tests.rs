@@ -177,6 +177,21 @@ fn nesting_is_limited() {
 }
 
 #[test]
+fn a_message_past_the_parsers_limits_is_not_read_in_part() {
+    let with_parts = |count: usize| read("a.eml", multipart("mixed", &vec!["\nText"; count]).as_bytes());
+    assert_eq!(
+        with_parts(9_999).expect("a message").matches("Text").count(),
+        9_999
+    );
+    assert_eq!(with_parts(10_000), Err(SkipReason::Damaged));
+    let headers = format!(
+        "X-Padding: {}\r\nContent-Transfer-Encoding: base64",
+        "x".repeat(1 << 20)
+    );
+    assert_eq!(body(&headers, b"VGV4dA=="), Err(SkipReason::Damaged));
+}
+
+#[test]
 fn a_mailbox_names_its_messages() {
     let mailbox = "From a Mon Jan  5 10:00:00 2026\nSubject: One\n\n>From now on\nFrom here\nto there\n\n\
         From b Mon Jan  5 11:00:00 2026\nSubject: Two\n\n-----BEGIN PGP MESSAGE-----\n";

@@ -4,7 +4,6 @@
 //! still encoded.
 
 use anthill_contracts::job::document::SkipReason;
-use mail_parser::decoders::quoted_printable::quoted_printable_decode_char;
 use memchr::memmem;
 
 use crate::kind;
@@ -140,13 +139,18 @@ fn decode_uuencoded(raw: &[u8]) -> Vec<u8> {
     bytes
 }
 
+fn hex_byte(high: u8, low: u8) -> Option<u8> {
+    let digit = |byte| char::from(byte).to_digit(16);
+    u8::try_from(digit(high)? * 16 + digit(low)?).ok()
+}
+
 fn decode_quoted_printable(raw: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(raw.len());
     for line in lines(raw) {
         let mut rest = line.trim_ascii_end().strip_suffix(b"=").unwrap_or(line);
         while let [first, tail @ ..] = rest {
             let escaped = match (first, tail) {
-                (b'=', [high, low, ..]) => quoted_printable_decode_char(*high, *low),
+                (b'=', [high, low, ..]) => hex_byte(*high, *low),
                 _ => None,
             };
             bytes.push(escaped.unwrap_or(*first));

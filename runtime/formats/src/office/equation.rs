@@ -5,13 +5,12 @@ use super::xml::Element;
 
 pub(super) fn linearize(element: &Element) -> String {
     let name = element.name.as_str();
-    let part = |name: &str| element.at(&[name]).map(linearize).unwrap_or_default();
+    let part = |name: &str| element.at(&[name]).map_or_default(linearize);
     let operand = |name: &str| parenthesize(part(name));
     let script = |mark: &str, name: &str| {
         Some(operand(name))
             .filter(|text| !text.is_empty())
-            .map(|text| format!("{mark}{text}"))
-            .unwrap_or_default()
+            .map_or_default(|text| format!("{mark}{text}"))
     };
     let scripts = || script("_", "sub") + &script("^", "sup");
     let sign = |key: &str, default: &str| {

@@ -45,11 +45,7 @@ pub(super) fn value(document: &Document, widget: &Dictionary) -> Option<String> 
             .find(|field| field.has(key))
     };
     let inherited = |key: &[u8]| get(document, owner(key)?, key);
-    let list = |key: &[u8]| {
-        owner(key)
-            .map(|field| items(document, field, key))
-            .unwrap_or_default()
-    };
+    let list = |key: &[u8]| owner(key).map_or_default(|field| items(document, field, key));
     let flags = |key: &[u8]| inherited(key).and_then(|flags| flags.as_i64().ok()).unwrap_or(0);
     if is_hidden(document, widget) || flags(b"Ff") & (PASSWORD | PUSH_BUTTON) != 0 {
         return None;

@@ -407,7 +407,7 @@ fn write_superseded_by_a_lost_write_is_fetched() {
     left.replica = Replica::new(&Params::default());
     left.replica.restore(durable, &versions, START_MS);
     talk(&mut left, &mut right, 1);
-    assert!(rows(&left.replica) == rows(&right.replica));
+    assert_eq!(rows(&left.replica), rows(&right.replica));
 
     // The counts that a start leaves out are no gap: nothing has to be asked for.
     let mut next = FactWriter::resume(&left.replica, origin, 0).with_seq_floor(seq_at_start(START_MS));

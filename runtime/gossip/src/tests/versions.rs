@@ -396,7 +396,7 @@ fn malformed_value_is_quarantined_without_blocking_others() {
     let mut output = GossipOutput::default();
     gossip.start_repair(replica, 1, &mut output);
     exchange(&mut pair, 1, output);
-    assert!(rows(&pair[0].replica) == rows(&pair[1].replica));
+    assert_eq!(rows(&pair[0].replica), rows(&pair[1].replica));
 }
 
 #[test]

@@ -44,10 +44,7 @@ impl Job {
         let end = self.wait_for_end().await?;
         let reads = self.reads();
         if let Some(code) = reads.show(self.id).await?.row.code() {
-            let reason = end
-                .reason
-                .map(|reason| format!(" ({reason})"))
-                .unwrap_or_default();
+            let reason = end.reason.map_or_default(|reason| format!(" ({reason})"));
             return Err(UserError::new(
                 code,
                 format!("{}{reason}: {}", self.id, end.detail),

@@ -171,8 +171,7 @@ impl Rollouts {
     fn cached_record(&self, subject: &RolloutSubject) -> Arc<RolloutRecord> {
         lock(&self.records)
             .get(subject)
-            .map(|(_, record)| Arc::clone(record))
-            .unwrap_or_default()
+            .map_or_default(|(_, record)| Arc::clone(record))
     }
 
     /// Returns the stable version for a new job, and also the candidate if the job is assigned to it.

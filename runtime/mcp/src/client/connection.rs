@@ -118,9 +118,7 @@ impl FailureReporter {
     }
 
     fn unauthorized(&self, cause: Option<&str>) -> WriteOutcome {
-        let cause = cause
-            .map(|cause| format!(" ({})", self.redact(cause)))
-            .unwrap_or_default();
+        let cause = cause.map_or_default(|cause| format!(" ({})", self.redact(cause)));
         let problem = match &self.authorizer {
             None => {
                 "rejected the credentials: send a valid token in `headers`, as in `Bearer ${NAME}`".to_owned()

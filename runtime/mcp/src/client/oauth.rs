@@ -289,7 +289,7 @@ impl Authorizer {
                 serde_json::from_slice(&row.value).unwrap_or_default(),
             )
         };
-        Ok(row.map_err(store_error)?.map(decode).unwrap_or_default())
+        Ok(row.map_err(store_error)?.map_or_default(decode))
     }
 
     async fn save(&self, version: u64, login: &Login) -> Result<bool, AuthError> {

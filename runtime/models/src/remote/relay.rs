@@ -46,8 +46,7 @@ impl<'a> Relay<'a> {
         let ignored = prepared_request
             .client
             .as_ref()
-            .map(|client| client.ignored.clone())
-            .unwrap_or_default();
+            .map_or_default(|client| client.ignored.clone());
         deltas(ModelDelta::Relayed(RelayedChunk::Begin(ignored.clone())));
         let mut inner = prepared_request.assembler();
         let mode = if prepared_request.api == raw.api {

@@ -135,7 +135,7 @@ async fn connect_via_proxy(
     let target: Uri = format!("https://{}:{port}", url.host_str().unwrap_or_default()).parse()?;
     let proxy = Matcher::builder()
         .all(proxy.as_str())
-        .build()
+        .build_strict()?
         .intercept(&target)
         .ok_or("invalid URL")?;
     let mut tunnel = Tunnel::new(proxy.uri().clone(), HttpConnector::new());

@@ -53,7 +53,7 @@ impl KnowledgeBase {
         for ((tenant, scope), added) in costs {
             let mut note = notes::new_keyed(notes::COSTS, scope.0.to_be_bytes().to_vec(), Vec::new());
             let earlier = held.replica.extension(note.id(), held.origin(tenant));
-            let mut days = earlier.map(|note| read_days(note, now)).unwrap_or_default();
+            let mut days = earlier.map_or_default(|note| read_days(note, now));
             add_costs(days.entry(now / DAY_MS).or_default(), added);
             note.content = rmp_serde::to_vec(&days).unwrap_or_default();
             facts.extend(held.write_note(tenant, note, now));

@@ -73,7 +73,7 @@ pub(super) fn count_mistake(
     let pattern = mistake_pattern(lesson, task).filter(|_| is_of_runtime)?;
     let mut note = empty_note(&lesson.scope, lesson.trigger.require.first_key_value());
     let stored = held.replica.extension(note.id(), held.origin(tenant));
-    let mut mistakes = stored.map(read_mistakes).unwrap_or_default();
+    let mut mistakes = stored.map_or_default(read_mistakes);
     mistakes.retain(|mistake| held.is_in_use(mistake.lesson, tenant));
     if let Some(known) = mistakes.iter_mut().find(|known| known.pattern == pattern) {
         known.tasks = known.tasks.saturating_add(1);

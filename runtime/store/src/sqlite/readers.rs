@@ -445,7 +445,7 @@ impl StoreReader {
         {
             return Ok(rows);
         }
-        Ok(self.fold(job_id)?.map(folded).unwrap_or_default())
+        Ok(self.fold(job_id)?.map_or_default(folded))
     }
 
     /// Runs a query on the projections. Returns `None` if they cannot be read.

@@ -27,7 +27,7 @@ impl LeadShell {
         }
         let spec = self.machine.job().spec.as_ref();
         LeadView {
-            job_name: spec.map(|spec| spec.name.clone()).unwrap_or_default(),
+            job_name: spec.map_or_default(|spec| spec.name.clone()),
             agents,
             omitted,
         }

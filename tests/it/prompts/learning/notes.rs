@@ -161,7 +161,7 @@ fn repaired_variants_of_a_recurring_objection_join_its_note() {
         for row in rows {
             project.requests_of_rows(&[row], &[]);
         }
-        let system = project.model.calls().last().map(Call::system).unwrap_or_default();
+        let system = project.model.calls().last().map_or_default(Call::system);
         let notes = system
             .lines()
             .filter_map(|line| line.strip_prefix("- Rejected: "));
@@ -195,7 +195,7 @@ fn a_role_has_at_most_twelve_notes() {
     let rows: Vec<_> = rows.collect();
     project.requests_of_rows(&rows.iter().map(String::as_str).collect::<Vec<_>>(), &[]);
     project.requests_of_rows(&["last"], &[]);
-    let system = project.model.calls().last().map(Call::system).unwrap_or_default();
+    let system = project.model.calls().last().map_or_default(Call::system);
     assert_eq!(system.matches("- Rejected: “bad").count(), 12, "{system}");
     // If each note had this share of audits, 2% of the prompts would be unchanged, not 75%.
     project.model.configure(

@@ -408,11 +408,10 @@ fn task_cells(job: &JobDetails) -> Vec<StyledRow> {
             name,
             state,
             task.attempt.to_string(),
-            time.map(|(start, end)| format_duration(end.0.saturating_sub(start.0)))
-                .unwrap_or_default(),
+            time.map_or_default(|(start, end)| format_duration(end.0.saturating_sub(start.0))),
             display::count(task.spent.tokens_in + task.spent.tokens_out),
             format_cost(task.spent.usd_micro),
-            model.map(ToString::to_string).unwrap_or_default(),
+            model.map_or_default(ToString::to_string),
             detail.or(reason).unwrap_or_default(),
         ];
         let colour = match task.status {
@@ -479,7 +478,7 @@ fn node_cells(rows: &[FleetNode]) -> Vec<StyledRow> {
             row.name.clone(),
             node::link_state_label(row.state).to_owned(),
             node::format_round_trip(row),
-            row.lag.map(display::count).unwrap_or_default(),
+            row.lag.map_or_default(display::count),
             row.address.clone(),
             row.version.clone(),
             row.problem.clone().unwrap_or_default(),

@@ -136,7 +136,7 @@ impl FailureIndex {
             .flat_map(|(node, failed)| failed.iter().map(move |position| (*node, *position)));
         let tasks = tasks.take(FailureSummary::NAMED_MAX).map(|(node, position)| {
             let task = &job.tasks[position];
-            let reason = task.reason.map(|reason| reason.to_string()).unwrap_or_default();
+            let reason = task.reason.map_or_default(|reason| reason.to_string());
             FailedTask {
                 task_id: job.tasks.id_at(position),
                 node: plan.nodes[node].id.clone(),

@@ -162,7 +162,7 @@ impl ClusterFleet {
     async fn maintenance_loop(&self, knowledge: &KnowledgeHandle) {
         let mut rounds = delayed_interval(MAINTENANCE_INTERVAL);
         rounds.tick().await;
-        for round in 1_u64.. {
+        for round in 1..=u64::MAX {
             rounds.tick().await;
             let is_outdated = *self.status.borrow() == EnrollmentStatus::Outdated;
             let mut outcome = release_snapshots(&self.cluster, knowledge).await;

@@ -87,12 +87,7 @@ impl GatewayInner {
             ..CALL_SPEC.clone()
         };
         spec.work.answer_tokens_max = limit.clamp(spec.work.answer_tokens_max, WorkSpec::ANSWER_TOKENS_MAX);
-        let users = call
-            .question
-            .raw
-            .as_deref()
-            .map(end_user_names)
-            .unwrap_or_default();
+        let users = call.question.raw.as_deref().map_or_default(end_user_names);
         // Clients already sent user fields before jobs had end users, so ignore the fields during an upgrade
         // instead of failing the call.
         if let Some((user, aliases)) = users.split_first()

@@ -42,7 +42,7 @@ pub(super) async fn declare(
             return Err(UserError::new(&codes::BUNDLE_INVALID, message));
         }
         Err(error) if error.code != &codes::BUNDLE_NOT_FOUND => return Err(error),
-        found => found.map(|bundle| bundle.description).unwrap_or_default(),
+        found => found.map_or_default(|bundle| bundle.description),
     };
     let mut versions: Vec<&str> = active
         .strip_prefix(HISTORY_PREFIX)

@@ -124,8 +124,7 @@ impl Collector {
             let selection = self.stop_jobs(caller, request, selection, &conversations).await?;
             fill_counts(&mut report, &selection);
             let is_tenant = matches!(request.what, ErasureSubject::Tenant(_));
-            self.remove(caller, selection, Some(&tenant).filter(|_| is_tenant))
-                .await
+            self.remove(caller, selection, is_tenant.then_some(&tenant)).await
         };
         asked.finish(erasing.await).await?;
         report

@@ -5,7 +5,7 @@ use crate::parse::header::{self, SAMPLE_ROWS};
 
 /// The candidate delimiters. A tie goes to the later one, because decimal commas are common in files that use
 /// semicolons or tabs.
-pub(crate) const DELIMITERS: [u8; 4] = [b'|', b',', b';', b'\t'];
+pub(crate) const DELIMITERS: [u8; 4] = *b"|,;\t";
 
 const SAMPLE_BYTES: usize = 64 * 1024;
 

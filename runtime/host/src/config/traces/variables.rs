@@ -210,7 +210,7 @@ impl<'a> OtelVariables<'a> {
             let (key, value) = pair.split_once('=')?;
             decoded(key).filter(|key| !key.is_empty()).zip(decoded(value))
         };
-        let list = self.get(RESOURCE).map(|list| list.value).unwrap_or_default();
+        let list = self.get(RESOURCE).map_or_default(|list| list.value);
         let pairs = list.split(',').filter(|pair| !pair.trim().is_empty());
         let attributes: Option<BTreeMap<String, String>> = pairs.map(attribute).collect();
         if attributes.is_none() {

@@ -176,7 +176,6 @@ impl ConversationService {
             .into_iter()
             .flatten()
             .find(|change| !change.replaces)
-            .map(|change| change.text)
-            .unwrap_or_default()
+            .map_or_default(|change| change.text)
     }
 }

@@ -86,8 +86,7 @@ impl ConversationService {
                 .iter()
                 .rev()
                 .find_map(response_info)
-                .map(|(steered, _)| steered.to_vec())
-                .unwrap_or_default(),
+                .map_or_default(|(steered, _)| steered.to_vec()),
             job_id: Some(job.job_id),
             status: job.status,
             text: String::new(),

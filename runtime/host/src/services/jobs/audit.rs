@@ -219,10 +219,7 @@ fn call_from_entry(entry: CallRow, since: Option<Timestamp>) -> AuditedCall {
         key: entry.call_id,
         decision: entry.decision,
         rule: entry.rule,
-        approved_by: entry
-            .approval
-            .map(|approval| approval.approved_by)
-            .unwrap_or_default(),
+        approved_by: entry.approval.map_or_default(|approval| approval.approved_by),
         settled_by: entry.settled_by,
         outcome: entry.state,
         detail: entry.detail,

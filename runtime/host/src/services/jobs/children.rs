@@ -73,8 +73,7 @@ impl JobService {
             .cluster
             .cards()
             .get(&node)
-            .map(|card| card.name.clone())
-            .unwrap_or_default()
+            .map_or_default(|card| card.name.clone())
     }
 
     /// Picks a node for a child job, round-robin among the nodes that can run it.

@@ -565,10 +565,7 @@ fn verdict_applies(task: &TaskRow) -> bool {
 
 /// Returns the error for a request that must be sent to the child job's parent.
 fn child_job_error(child: &JobRow) -> UserError {
-    let parent = child
-        .parent()
-        .map(|parent| parent.to_string())
-        .unwrap_or_default();
+    let parent = child.parent().map_or_default(|parent| parent.to_string());
     UserError::new(
         &codes::REQUEST_INVALID,
         format!(

@@ -241,8 +241,7 @@ impl RolloutControl for CallerRollouts {
                 .bundles
                 .show(stable.clone())
                 .await
-                .map(|bundle| bundle.name.clone())
-                .unwrap_or_default();
+                .map_or_default(|bundle| bundle.name.clone());
             let course = RolloutMachine::new(Rollout {
                 rollout_id: Digest::of(parts.node.new_job_id().as_bytes()),
                 bundle: bundle.clone(),

@@ -32,7 +32,7 @@ const SEARCHED_MAX: usize = 2000;
 impl Rollouts {
     /// Advances the rollouts whose stage is complete. Never returns.
     pub(super) async fn advance_loop(&self) {
-        for tick in 0_u64.. {
+        for tick in 0..=u64::MAX {
             tokio::time::sleep(POLL_INTERVAL).await;
             // A stage whose jobs hang never becomes full, so it is also checked periodically.
             let is_due = |course: &RolloutMachine| {

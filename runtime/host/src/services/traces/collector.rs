@@ -53,9 +53,7 @@ impl CollectorClient {
         let Some(url) = config.url()? else { return Ok(None) };
         let options = &config.options;
         let given = options.headers.as_ref();
-        let (variable, given) = given
-            .map(|given| (&*given.name, &*given.value))
-            .unwrap_or_default();
+        let (variable, given) = given.map_or_default(|given| (&*given.name, &*given.value));
         // The value may contain a secret, so the error omits it.
         let headers = build_headers(given).ok_or_else(|| {
             let message = format!("invalid `{variable}`: expected NAME=VALUE,NAME=VALUE");

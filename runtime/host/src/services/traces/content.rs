@@ -38,8 +38,7 @@ pub(super) async fn step_attributes(store: &dyn BlobStore, digest: Digest, answe
             JournaledRequest::Added(addition) => addition
                 .unquoted(&load)
                 .await
-                .map(RequestDelta::into_partial_request)
-                .unwrap_or_default(),
+                .map_or_default(RequestDelta::into_partial_request),
             JournaledRequest::Chained(request) => request.read(&load).await.unwrap_or_default(),
         };
         return [model_call_attributes(request, &reply), reply_metadata(answer)].concat();
@@ -53,9 +52,7 @@ pub(super) async fn step_attributes(store: &dyn BlobStore, digest: Digest, answe
 /// Returns the attributes of a model's reply that reveal none of its text.
 pub(super) async fn reply_attributes(store: &dyn BlobStore, answer: Digest) -> Vec<KeyValue> {
     let answer = store.blob(answer).await;
-    answer
-        .map(|answer| reply_metadata(answer.bytes()))
-        .unwrap_or_default()
+    answer.map_or_default(|answer| reply_metadata(answer.bytes()))
 }
 
 fn reply_metadata(answer: &[u8]) -> Vec<KeyValue> {

@@ -33,6 +33,6 @@ async fn an_oversized_error_body_is_truncated() {
     let longest = "x".repeat(ERROR_BYTES_MAX);
     for body in [longest.clone(), format!("{longest}y")] {
         let response = Response::from(http::Response::new(body));
-        assert!(exchange.read_error_body(response).await == longest);
+        assert_eq!(exchange.read_error_body(response).await, longest);
     }
 }

@@ -170,9 +170,7 @@ impl Corpus {
         };
         let mut document = IndexedDocument {
             id,
-            task_words: alone
-                .map(|task| words::short_task_words(task).into())
-                .unwrap_or_default(),
+            task_words: alone.map_or_default(|task| words::short_task_words(task).into()),
             node: entry.signal.author.node,
             source: words::hash(&entry.signal.source),
             is_conditional: !entry.signal.trigger.require.is_empty(),

@@ -424,7 +424,7 @@ impl Replica {
     }
 
     fn apply_eviction(&mut self, note: &ExtensionFact) {
-        for entry in note.about.map(|id| self.entries_about(id)).unwrap_or_default() {
+        for entry in note.about.map_or_default(|id| self.entries_about(id)) {
             if self.fact(entry).is_some_and(|fact| self.is_evicted(&fact)) {
                 self.remove(entry);
             }

@@ -189,7 +189,7 @@ const KILLS: usize = 6;
 async fn writer_that_is_killed() {
     let db = open(&told_dir());
     let begun = db.load_facts().await.expect("facts").len() as u64;
-    for number in begun.. {
+    for number in begun..=u64::MAX {
         let row = receipt(u32::try_from(number).expect("a test is short"));
         let batch = KnowledgeBatch {
             facts: vec![fact(number, b"fact")],

@@ -57,7 +57,7 @@ async fn interrupted_sweep_is_safe_and_resumable() {
     let bodies: Vec<Blob> = (0..=BATCH_ROWS)
         .map(|number| samples::body(&number.to_string()))
         .collect();
-    let [own, shared] = [b'o', b's'].map(|letter| Blob::new(vec![letter; 300_000]));
+    let [own, shared] = b"os".map(|letter| Blob::new(vec![letter; 300_000]));
     let store = open(dir);
     drop(write(&store, 2, &[&shared, &bodies[0]]).await);
     let mut lead = write(&store, 1, &[&own, &shared]).await;

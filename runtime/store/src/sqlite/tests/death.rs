@@ -17,7 +17,7 @@ async fn writer_that_is_killed() {
         let store = &store;
         async move {
             let lease = store.take_lease(job(number), node()).await.expect("a lease");
-            for seq in lease.last_seq + 1.. {
+            for seq in lease.last_seq + 1..=u64::MAX {
                 store
                     .append(result_frame(job(number), lease.epoch, seq))
                     .await

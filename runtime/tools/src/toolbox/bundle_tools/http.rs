@@ -236,6 +236,7 @@ fn build_client(builder: ClientBuilder) -> Result<Client, String> {
 /// Uses the crypto provider that an embedding application has installed, if any. Never installs one.
 fn tls_config() -> Result<ClientConfig, rustls::Error> {
     let installed = CryptoProvider::get_default().cloned();
+    #[expect(deprecated, reason = "see `rustls` in Cargo.toml")]
     let provider = installed.unwrap_or_else(|| Arc::new(ring::default_provider()));
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let mut config = builder.with_platform_verifier()?.with_no_client_auth();

@@ -119,7 +119,7 @@ pub(crate) enum InputQueryState {
 
 impl OutputRef {
     fn value(self, bodies: &BTreeMap<Digest, Blob>) -> Value {
-        let bytes = bodies.get(&self.body).map(Blob::bytes).unwrap_or_default();
+        let bytes = bodies.get(&self.body).map_or_default(Blob::bytes);
         let text = || Value::String(String::from_utf8_lossy(bytes).trim().to_owned());
         if self.is_text {
             return text();

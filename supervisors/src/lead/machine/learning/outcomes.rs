@@ -218,7 +218,7 @@ impl JournalBuffer {
         RunReport {
             outcomes: outcomes.into_iter().filter(|_| is_telling).collect(),
             proposals: self.proposed_lessons(receipt.receipt_id, state),
-            share: spec.map(|spec| spec.knowledge.share).unwrap_or_default(),
+            share: spec.map_or_default(|spec| spec.knowledge.share),
             at: self.now,
             spent: self.run_tokens(receipt.receipt_id, state.task_id),
             refused: self.was_rejected(receipt.receipt_id, state.task_id),

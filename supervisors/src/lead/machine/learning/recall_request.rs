@@ -127,12 +127,7 @@ impl<'a> TaskContext<'a> {
         });
         // An agent that does not use knowledge still makes its calls for a tenant.
         setting.unwrap_or_else(|| TaskProperties {
-            tenant: self
-                .job
-                .spec
-                .as_ref()
-                .map(|spec| spec.tenant.clone())
-                .unwrap_or_default(),
+            tenant: self.job.spec.as_ref().map_or_default(|spec| spec.tenant.clone()),
             ..TaskProperties::default()
         })
     }

@@ -312,11 +312,7 @@ impl<B: MutantConfig> Lead<B> {
             (Some(width), _) => {
                 let of_role = role.and_then(|name| self.roles.get(name)).map(|role| &*role.spec);
                 let spec = self.journal.job.spec.as_ref().filter(|_| width.each_model);
-                let mut models = spec
-                    .map(|spec| spec.models_of(of_role))
-                    .unwrap_or_default()
-                    .iter()
-                    .cycle();
+                let mut models = spec.map_or_default(|spec| spec.models_of(of_role)).iter().cycle();
                 let before = last.map_or(0, NodePurpose::sample);
                 let parts = (1..=before + count).map(|number| NodePurpose::Attempt {
                     number,

@@ -218,10 +218,7 @@ impl<'a> PlanProgress<'a> {
     }
 
     pub(crate) fn dep_indexes(&self, index: usize) -> Vec<usize> {
-        let deps = self
-            .plan_node(index)
-            .map(|node| node.deps.clone())
-            .unwrap_or_default();
+        let deps = self.plan_node(index).map_or_default(|node| node.deps.clone());
         deps.iter().filter_map(|dep| self.job.node_index(dep)).collect()
     }
 

@@ -38,8 +38,7 @@ impl PlanRequest {
 
         let reasons = plan
             .as_ref()
-            .map(|(plan, _)| planner::validate(plan, &self.spec, &self.roles, self.documents))
-            .unwrap_or_default();
+            .map_or_default(|(plan, _)| planner::validate(plan, &self.spec, &self.roles, self.documents));
         let reasons = PlanViolation::reasons(&reasons);
         let bundle = self.roles.bundle();
         let plan = plan.map(|(plan, author)| (planner::expand(&plan, bundle).0, author));

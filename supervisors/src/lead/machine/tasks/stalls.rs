@@ -54,7 +54,7 @@ impl StallHandler<'_> {
             task_id,
             attempt: from.attempt,
             detail: failure.detail.clone(),
-            reason: Some(failure.reason).filter(|_| !self.mutants.keeps_stalled_steps),
+            reason: (!self.mutants.keeps_stalled_steps).then_some(failure.reason),
         });
         if self.starts_agents {
             self.phases.enter(task_id, TaskPhase::Queued);

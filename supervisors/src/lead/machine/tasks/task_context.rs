@@ -89,8 +89,7 @@ impl<'a> TaskContext<'a> {
                 .job
                 .plan
                 .as_ref()
-                .map(|_| self.progress.failures())
-                .unwrap_or_default(),
+                .map_or_default(|_| self.progress.failures()),
             plan: self.progress.current_plan(),
             receipt: self.agent_receipt(key),
             past: self.past_steps(key, task, |step| step.round == round),

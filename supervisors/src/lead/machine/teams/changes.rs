@@ -36,8 +36,7 @@ pub(crate) fn artifact_owners(
     let role = node
         .filter(|node| proposes_changes(roles, node))
         .and_then(|node| node.role.as_ref());
-    role.map(|role| owners_for(job, roles, role, tasks))
-        .unwrap_or_default()
+    role.map_or_default(|role| owners_for(job, roles, role, tasks))
 }
 
 /// Returns the digest of the latest version of the artifact that a subtask of `parent` would propose changes to, if that

@@ -144,9 +144,7 @@ impl<B: MutantConfig> Lead<B> {
             .filter(|(_, node)| node.kind == NodeKind::Map);
         let position =
             map.and_then(|(index, _)| job.nodes[index].tasks.iter().position(|other| *other == task_id));
-        position
-            .map(|position| format!("-{}", position + 1))
-            .unwrap_or_default()
+        position.map_or_default(|position| format!("-{}", position + 1))
     }
 
     /// Adds a node to the plan under a unique ID, and returns that ID.

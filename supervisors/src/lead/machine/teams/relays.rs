@@ -189,8 +189,7 @@ impl<B: MutantConfig> Lead<B> {
             run: self.run_start(from.task_id),
             role: self
                 .role_of(from.task_id)
-                .map(|role| role.name.clone())
-                .unwrap_or_default(),
+                .map_or_default(|role| role.name.clone()),
             call_id: intent.call_id,
             tool: intent.call.tool.clone(),
             args: args.as_object().cloned().unwrap_or_default(),

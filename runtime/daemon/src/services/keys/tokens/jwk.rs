@@ -57,7 +57,7 @@ pub(super) fn public_keys(document: &[u8]) -> Result<Vec<PublicKey>, String> {
 }
 
 fn is_for_encryption(jwk: &Value) -> bool {
-    let operations = jwk["key_ops"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let operations = jwk["key_ops"].as_array().map_or_default(Vec::as_slice);
     let signs = |operation: &Value| operation == "verify" || operation == "sign";
     jwk["use"] == "enc" || !(operations.is_empty() || operations.iter().any(signs))
 }
