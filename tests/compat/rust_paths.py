@@ -47,6 +47,8 @@ class Workspace:
         # Build scripts get their own copy of a crate, which has no overflow checks.
         libraries.sort(key=lambda message: message["profile"]["overflow_checks"])
         self.libraries = {message["package_id"]: message for message in libraries}
+        # Each crate is built in a folder of its own.
+        self.folders = {Path(message["filenames"][-1]).parent for message in libraries}
         self.crate = functools.cache(self.document)
 
     def document(self, name: str) -> Json | None:
@@ -70,11 +72,9 @@ class Workspace:
         ]
         for dependency in self.dependencies[found[0]]:
             if dependency["pkg"] in self.libraries:
-                file = Path(self.libraries[dependency["pkg"]]["filenames"][0])
-                command += [
-                    f"--extern={dependency['name']}={file}",
-                    f"-Ldependency={file.parent}",
-                ]
+                file = self.libraries[dependency["pkg"]]["filenames"][-1]
+                command.append(f"--extern={dependency['name']}={file}")
+        command += [f"-Ldependency={folder}" for folder in sorted(self.folders)]
         variables = dict.fromkeys(["ANTHILL_COMMIT", "CARGO_PKG_VERSION"], "0") | {
             "RUSTC_BOOTSTRAP": "1"
         }

@@ -26,9 +26,7 @@ pub struct Workplace {
 impl Default for Workplace {
     /// Creates an empty folder for the `anthill` binary that Cargo builds for the root package's integration tests.
     fn default() -> Self {
-        let test = std::env::current_exe().expect("a test knows its own program");
-        let profile = test.ancestors().nth(2).expect("a test is in `PROFILE/deps`");
-        Self::new(profile.join("anthill"))
+        Self::new(crate::counterparts::profile_folder().join("anthill"))
     }
 }
 

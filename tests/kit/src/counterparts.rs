@@ -22,11 +22,19 @@ pub fn environment() -> PathBuf {
     variable(ENVIRONMENT).map_or_else(|| target().join("counterparts/venv"), PathBuf::from)
 }
 
-/// Returns Cargo's target folder, given that the test binary is in `PROFILE/deps`.
-pub(crate) fn target() -> PathBuf {
+/// Returns the folder of the Cargo profile that built this test, such as `target/debug`.
+pub(crate) fn profile_folder() -> PathBuf {
     let own = env::current_exe().expect("a test knows its own program");
-    let target = own.ancestors().nth(3);
-    target.expect("it lies in the target folder").to_owned()
+    let build = own.ancestors().find(|folder| folder.ends_with("build"));
+    let profile = build.and_then(|folder| folder.parent());
+    profile.expect("a test is below `PROFILE/build`").to_owned()
+}
+
+/// Returns Cargo's target folder.
+pub(crate) fn target() -> PathBuf {
+    let mut folder = profile_folder();
+    folder.pop();
+    folder
 }
 
 /// Finds a program in the virtual environment or on the `PATH`.
