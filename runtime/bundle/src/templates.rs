@@ -118,7 +118,7 @@ impl TemplateSlot {
 }
 
 /// Maximum number of instructions that a template may execute, and of bytes that it may output, so that a
-/// loop cannot stall the loading of a bundle. Memory held in a template's variables is not limited.
+/// loop cannot stall the loading of a bundle. An instruction on a large string or list counts as several.
 const FUEL: u64 = 10_000_000;
 const RENDERED_BYTES_MAX: usize = 64 * 1024 * 1024;
 

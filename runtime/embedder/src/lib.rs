@@ -9,8 +9,6 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::ports::knowledge::{Embedder, KnowledgeError};
 use futures::future::BoxFuture;
 use model2vec_rs::model::StaticModel;
-use safetensors::SafeTensors;
-use serde_json::Value;
 
 /// The names of a model's files.
 pub const FILE_NAMES: [&str; 3] = ["config.json", "tokenizer.json", "model.safetensors"];
@@ -20,9 +18,6 @@ pub type ModelFiles = [Vec<u8>; 3];
 
 /// Maximum vector length that the knowledge base accepts.
 const DIMENSIONS_MAX: usize = 4096;
-
-/// The tensors that may have one entry per token. A model with `mapping` shares rows between tokens.
-const TOKEN_TENSORS: [&str; 4] = ["mapping", "embeddings", "0", "embedding.weight"];
 
 /// The error for files that are not a usable model.
 #[derive(Debug, thiserror::Error)]
@@ -46,12 +41,6 @@ impl StaticEmbedder {
             return Err(InvalidModel(format!(
                 "it has more than {DIMENSIONS_MAX} dimensions"
             )));
-        }
-        // The library does not check this, and would panic on the first token without a vector.
-        if token_count(tokenizer) > vector_count(tensors) {
-            return Err(InvalidModel(
-                "the tokenizer has more tokens than the model has vectors".to_owned(),
-            ));
         }
         let digest = Digest::of_parts(files.iter().map(Vec::as_slice));
         Ok(Self { model, digest })
@@ -85,25 +74,6 @@ impl Embedder for StaticEmbedder {
     fn is_in_process(&self) -> bool {
         true
     }
-}
-
-/// Returns one more than the largest token ID of a `tokenizer.json`.
-fn token_count(tokenizer: &[u8]) -> Option<u64> {
-    let tokenizer: Value = serde_json::from_slice(tokenizer).ok()?;
-    let last = match &tokenizer["model"]["vocab"] {
-        Value::Array(tokens) => (tokens.len() as u64).checked_sub(1),
-        ids => ids.as_object()?.values().filter_map(Value::as_u64).max(),
-    };
-    let added = tokenizer["added_tokens"].as_array().into_iter().flatten();
-    let largest = added.filter_map(|token| token["id"].as_u64()).chain(last).max()?;
-    Some(largest.saturating_add(1))
-}
-
-/// Returns the number of tokens that have a vector in a `model.safetensors`.
-fn vector_count(tensors: &[u8]) -> Option<u64> {
-    let tensors = SafeTensors::deserialize(tensors).ok()?;
-    let tensor = TOKEN_TENSORS.iter().find_map(|name| tensors.tensor(name).ok())?;
-    tensor.shape().first().map(|rows| *rows as u64)
 }
 
 /// Scales a vector so that its largest component is 127 or -127.

@@ -30,5 +30,10 @@ fn files_of_two_models_are_rejected() {
     let [config, tokenizer, _] = generate(&["car truck"]).map(|(_, content)| content);
     let [_, _, tensors] = generate(&["car"]).map(|(_, content)| content);
     let error = StaticEmbedder::new(&[config, tokenizer, tensors]).err();
-    assert!(error.expect("it is rejected").to_string().contains("more tokens"));
+    assert!(
+        error
+            .expect("it is rejected")
+            .to_string()
+            .contains("but the tokenizer has")
+    );
 }

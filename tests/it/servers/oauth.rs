@@ -14,6 +14,8 @@ struct Tokens {
     issued: u32,
     is_valid: bool,
     is_revoked: bool,
+    /// The origin of the login page, if it is not that of the issuer.
+    login_origin: Option<&'static str>,
 }
 
 fn respond(tokens: &mut Tokens, call: &Call) -> Response {
@@ -23,7 +25,7 @@ fn respond(tokens: &mut Tokens, call: &Call) -> Response {
     let body = match call.target() {
         "/metadata" => json!({ "resource": format!("{url}/mcp"), "authorization_servers": [url] }),
         "/.well-known/oauth-authorization-server" => json!({
-            "issuer": url, "authorization_endpoint": format!("{url}/authorize"), "token_endpoint": format!("{url}/token"),
+            "issuer": url, "authorization_endpoint": format!("{}/authorize", tokens.login_origin.unwrap_or(&url)), "token_endpoint": format!("{url}/token"),
             "registration_endpoint": format!("{url}/register"), "token_endpoint_auth_methods_supported": ["client_secret_post"],
         }),
         "/register" => json!({ "client_id": "registered", "client_secret": "right", "redirect_uris": [] }),
@@ -71,13 +73,17 @@ fn start() -> (ModelServer, Arc<Mutex<Tokens>>) {
     )
 }
 
-/// Logs in as a person whose browser is on another machine.
-fn log_in(place: &Workplace, variables: &str) {
+/// Tries to log in as a person whose browser is on another machine, and returns the output.
+fn try_to_log_in(place: &Workplace, variables: &str) -> String {
     let script = format!(
         r"rm -f said; (until grep -qs -e state= -e error said; do sleep 0.05; done; echo http://localhost/?state=wrong
         sed -n 's|^http.*?|http://localhost/?code=1\&|p' said) | {variables} anthill mcp login s bundle 2> said || cat said"
     );
-    assert_has(&shell(place, &script).end().ok(), &["is logged in"]);
+    shell(place, &script).end().ok()
+}
+
+fn log_in(place: &Workplace, variables: &str) {
+    assert_has(&try_to_log_in(place, variables), &["is logged in"]);
 }
 
 /// Has several processes find the token expired at once, and checks that one of them renews it.
@@ -120,6 +126,24 @@ fn a_login_serves_its_tenant_until_it_is_revoked() {
     place.run(["mcp", "logout", "s", "bundle"]).ok();
     assert_has(&refusal("default"), &["needs credentials"]);
     assert_has(&place.run(["audit", "list"]).ok(), &["mcp login", "mcp logout"]);
+}
+
+#[test]
+fn a_login_page_on_another_origin_needs_a_configured_issuer() {
+    let Some(place) = with_caller("mcp__s") else {
+        return;
+    };
+    let (server, tokens) = start();
+    tokens.lock().expect("no panic").login_origin = Some("http://127.0.0.1:1");
+    let url = server.url() + "/mcp";
+    declare(&place, &json!({ "s": { "url": url } }));
+    assert_has(&try_to_log_in(&place, ""), &["`oauth.issuer`"]);
+    assert_eq!(tokens.lock().expect("no panic").issued, 0);
+    declare(
+        &place,
+        &json!({ "s": { "url": url, "oauth": { "issuer": server.url() } } }),
+    );
+    log_in(&place, "");
 }
 
 #[test]

@@ -18,6 +18,12 @@ fn reported_violations_are_limited() {
 }
 
 #[test]
+fn a_pattern_can_match_several_lines() {
+    let count = |pattern: &str| violations(json!({ "pattern": pattern }), &json!("a\nb")).len();
+    assert_eq!([count("(?s)^.{3}$"), count("^.{3}$")], [0, 1]);
+}
+
+#[test]
 fn a_long_violation_is_truncated() {
     // The place of the value is a part of what is told.
     let chars = |name: usize| {

@@ -105,9 +105,11 @@ impl CronSchedule {
             .fixed_time_rule(FixedTimeRule::NoWildcard)
             .build();
         Ok(Self {
-            cron: parser.parse(cron).map_err(|error| {
-                format!("`cron` `{cron}`: {error}; expected an expression such as `30 2 * * *`")
-            })?,
+            cron: parser
+                .parse(&with_explicit_weekday_steps(cron))
+                .map_err(|error| {
+                    format!("`cron` `{cron}`: {error}; expected an expression such as `30 2 * * *`")
+                })?,
             zone: TimeZone::get(zone).map_err(|_| {
                 format!("unknown `timezone` `{zone}`: expected a name such as `Europe/Berlin`")
             })?,
@@ -126,6 +128,20 @@ impl CronSchedule {
             .ok()
             .map(Timestamp)
     }
+}
+
+/// Rewrites a weekday step such as `1/2` as `1-7/2`, so that it reaches Sunday. The parser would stop at Saturday.
+fn with_explicit_weekday_steps(cron: &str) -> String {
+    let Some((others, weekdays)) = cron.trim_end().rsplit_once(char::is_whitespace) else {
+        return cron.to_owned();
+    };
+    let weekdays = weekdays.split(',').map(|entry| match entry.split_once('/') {
+        Some((start, step)) if start.ends_with(char::is_alphanumeric) && !start.contains('-') => {
+            format!("{start}-7/{step}")
+        }
+        _ => entry.to_owned(),
+    });
+    format!("{others} {}", weekdays.collect::<Vec<_>>().join(","))
 }
 
 impl TriggerConfig {

@@ -196,7 +196,12 @@ impl PendingLogin {
             self.login.credentials = self.store.load().await?;
             self.authorizer.replace_login(&self.name, Some(&self.login)).await
         };
-        finishing.await.map(drop).map_err(|error| root_cause(&error))
+        finishing.await.map(drop).map_err(|error| match error {
+            AuthError::AuthorizationServerMissingIssuer { expected_issuer } => format!(
+                "the redirect does not name its issuer: copy the whole address, or set `oauth.issuer` to `{expected_issuer}` if you trust that server"
+            ),
+            other => root_cause(&other),
+        })
     }
 }
 

@@ -210,6 +210,8 @@ impl Authorizer {
                 .await?;
         if let Some(issuer) = &self.settings.issuer {
             manager.set_expected_issuer(issuer)?;
+            // The redirect need not name the issuer, because the MCP server cannot substitute another.
+            manager.set_allow_missing_response_issuer(true);
         }
         let store = InMemoryCredentialStore::new();
         manager.set_credential_store(store.clone());

@@ -173,7 +173,7 @@ pub(super) fn environment() -> Arc<Env> {
             [(USE, 1, meter_use), (LOOP, 2, meter_loop), (MATCHES, 2, matches)];
         let comparisons = COMPARISONS.map(|(_, name, body)| (name, 2, body));
         for (name, arity, body) in own.into_iter().chain(comparisons) {
-            let types: Vec<Type> = (0..arity).map(|_| DYN_TYPE).collect();
+            let types = (0..arity).map(|_| DYN_TYPE).collect();
             let added = env.add_overload(name, name, types, body);
             added.expect("the standard library has none of these names");
         }

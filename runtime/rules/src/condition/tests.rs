@@ -90,6 +90,21 @@ fn a_value_of_the_wrong_type_is_an_error() {
 }
 
 #[test]
+fn a_value_that_cannot_be_a_key_is_an_error() {
+    evaluate("args.to in {'bob': 1}", json!({ "to": null })).expect_err("null is no key");
+    evaluate("args.to in args.map", json!({ "to": ["bob"], "map": {} })).expect_err("a list is no key");
+}
+
+/// TOML turns the `\n` of a basic string into a line break before the condition is parsed.
+#[test]
+fn a_quoted_string_may_contain_a_line_break() {
+    assert_eq!(
+        evaluate("args.text.contains('\n')", json!({ "text": "a\nb" })),
+        Ok(true)
+    );
+}
+
+#[test]
 fn the_standard_functions_and_macros_work() {
     let args = json!({
         "to": "Ann@Example.com", "note": null, "day": "2026-03-01",

@@ -91,3 +91,19 @@ fn a_new_expression_or_an_earlier_clock_fires_nothing() {
     }
     assert!(table.queued.is_empty());
 }
+
+#[test]
+fn a_weekday_step_reaches_sunday() {
+    let from_friday = |weekdays: &str| {
+        let cron = format!("0 12 * * {weekdays}");
+        fired(&cron, "2027-01-08T00:00:00Z", Timestamp(0)..Timestamp(0))
+    };
+    for weekdays in ["1/2", "MON/2", "2,5/2", "1-7/2", "sun/5", "*/5"] {
+        assert_eq!(
+            from_friday(weekdays),
+            ["01-08T11:00", "01-10T11:00"],
+            "{weekdays}"
+        );
+    }
+    assert_eq!(from_friday("1-6/2"), ["01-08T11:00"]);
+}
