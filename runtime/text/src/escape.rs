@@ -4,6 +4,10 @@
 
 use std::fmt::Write as _;
 
+use icu_properties::props::{
+    BinaryProperty as _, DefaultIgnorableCodePoint, EnumeratedProperty as _, GeneralCategory,
+    GeneralCategoryGroup,
+};
 use serde_json::Value;
 
 /// Returns `text` on one line, with control characters and invisible characters escaped.
@@ -55,18 +59,14 @@ pub fn preview(value: &Value, chars_max: usize) -> String {
 fn is_hidden(character: char) -> bool {
     match character {
         ' '..='~' => false,
-        // Fillers, variation selectors and the empty Braille cell count as printable, but are invisible.
-        '\u{34f}'
-        | '\u{115f}'..='\u{1160}'
-        | '\u{17b4}'..='\u{17b5}'
-        | '\u{180b}'..='\u{180f}'
-        | '\u{2800}'
-        | '\u{3164}'
-        | '\u{fe00}'..='\u{fe0f}'
-        | '\u{ffa0}'
-        | '\u{e0100}'..='\u{e01ef}' => true,
-        // After a letter, `escape_debug` escapes unprintable characters but not combining marks.
-        _ => format!("a{character}").escape_debug().count() > 2,
+        // The empty Braille cell is invisible, although Unicode counts it as a symbol.
+        '\u{2800}' => true,
+        _ => {
+            let category = GeneralCategory::for_char(character);
+            GeneralCategoryGroup::Other.contains(category)
+                || GeneralCategoryGroup::Separator.contains(category)
+                || DefaultIgnorableCodePoint::for_char(character)
+        }
     }
 }
 
