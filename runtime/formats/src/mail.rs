@@ -59,10 +59,19 @@ impl MailReader<'_> {
     }
 
     fn parse(&mut self, bytes: &[u8]) -> Result<ExtractedText> {
-        let message = MessageParser::new().parse(bytes).ok_or(SkipReason::Damaged)?;
-        // At one of its limits, the parser leaves out parts or headers without failing.
-        let omissions = PartFlags::LIMIT_REACHED | PartFlags::HEADER_LIMIT;
-        if message.parts().any(|part| part.flags().intersects(omissions)) {
+        // Extraction has its own limits on memory, time and depth.
+        let parser = MessageParser::new()
+            .max_depth(usize::MAX)
+            .max_parts(usize::MAX)
+            .max_headers(usize::MAX)
+            .max_header_size(usize::MAX)
+            .max_header_values(usize::MAX);
+        let message = parser.parse(bytes).ok_or(SkipReason::Damaged)?;
+        // The parser still stops, without failing, when its searches for missing boundaries take too long.
+        if message
+            .parts()
+            .any(|part| part.flags().intersects(PartFlags::LIMIT_REACHED))
+        {
             return Err(SkipReason::Damaged);
         }
         self.read_message(message.root())
@@ -211,7 +220,8 @@ fn write_headers(message: MessageRef, text: &mut TextBuilder) -> Result<()> {
         (HeaderName::Subject, message.subject().map(str::to_owned)),
     ];
     let line = |(name, value): (HeaderName, Option<String>)| {
-        Some(format!("{}: {}", name.as_static_str(), repaired(name, value?)))
+        let value = value.filter(|it| !it.is_empty())?;
+        Some(format!("{}: {}", name.as_static_str(), repaired(name, value)))
     };
     text.write_paragraph(&fields.into_iter().filter_map(line).collect::<Vec<_>>().join("\n"))
 }

@@ -177,18 +177,44 @@ fn nesting_is_limited() {
 }
 
 #[test]
-fn a_message_past_the_parsers_limits_is_not_read_in_part() {
-    let with_parts = |count: usize| read("a.eml", multipart("mixed", &vec!["\nText"; count]).as_bytes());
-    assert_eq!(
-        with_parts(9_999).expect("a message").matches("Text").count(),
-        9_999
-    );
-    assert_eq!(with_parts(10_000), Err(SkipReason::Damaged));
+fn many_parts_and_long_headers_are_read_whole() {
+    let part = "A: 1\nB: 2\nC: 3\nD: 4\nE: 5\nF: 6\nTo: a@b, c@d, e@f, g@h, i@j, k@l, m@n, o@p\n\nText";
+    let many = read("a.eml", multipart("mixed", &vec![part; 20_000]).as_bytes());
+    assert_eq!(many.expect("a message").matches("Text").count(), 20_000);
     let headers = format!(
         "X-Padding: {}\r\nContent-Transfer-Encoding: base64",
         "x".repeat(1 << 20)
     );
-    assert_eq!(body(&headers, b"VGV4dA=="), Err(SkipReason::Damaged));
+    assert_eq!(body(&headers, b"VGV4dA==").as_deref(), Ok("<body>Text"));
+}
+
+#[test]
+fn a_message_that_the_parser_abandons_is_not_read_in_part() {
+    // The parser compares each line of dashes with every open boundary.
+    let level = "Content-Type: message/rfc822\n\nContent-Type: multipart/mixed; boundary=inner\n\n--inner\n";
+    let with_dashes = |lines: usize| {
+        let forwarded = format!("{}\n{}", level.repeat(500), "--x\n".repeat(lines));
+        read(
+            "a.eml",
+            multipart("mixed", &[&forwarded, "\nLast part"]).as_bytes(),
+        )
+    };
+    assert!(with_dashes(1).expect("a message").ends_with("Last part"));
+    assert_eq!(with_dashes(50_000), Err(SkipReason::Damaged));
+}
+
+#[test]
+fn a_multipart_without_parts_keeps_its_text() {
+    let text = body(
+        "Content-Type: multipart/mixed; boundary=b",
+        b"Pay by Friday.\r\n--b--\r\n",
+    );
+    assert!(text.expect("a message").contains("Pay by Friday."));
+}
+
+#[test]
+fn an_empty_subject_is_left_out() {
+    assert_eq!(body("Subject:", b"Text").as_deref(), Ok("<body>Text"));
 }
 
 #[test]
