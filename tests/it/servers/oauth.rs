@@ -16,6 +16,8 @@ struct Tokens {
     is_revoked: bool,
     /// The origin of the login page, if it is not that of the issuer.
     login_origin: Option<&'static str>,
+    /// Whether the metadata says that redirects have an `iss` parameter.
+    advertises_iss: bool,
 }
 
 fn respond(tokens: &mut Tokens, call: &Call) -> Response {
@@ -27,6 +29,7 @@ fn respond(tokens: &mut Tokens, call: &Call) -> Response {
         "/.well-known/oauth-authorization-server" => json!({
             "issuer": url, "authorization_endpoint": format!("{}/authorize", tokens.login_origin.unwrap_or(&url)), "token_endpoint": format!("{url}/token"),
             "registration_endpoint": format!("{url}/register"), "token_endpoint_auth_methods_supported": ["client_secret_post"],
+            "authorization_response_iss_parameter_supported": tokens.advertises_iss,
         }),
         "/register" => json!({ "client_id": "registered", "client_secret": "right", "redirect_uris": [] }),
         "/token" if !form.contains("client_secret=right") => {
@@ -129,20 +132,20 @@ fn a_login_serves_its_tenant_until_it_is_revoked() {
 }
 
 #[test]
-fn a_login_page_on_another_origin_needs_a_configured_issuer() {
+fn a_redirect_needs_an_issuer_only_if_the_server_advertises_one() {
     let Some(place) = with_caller("mcp__s") else {
         return;
     };
     let (server, tokens) = start();
-    tokens.lock().expect("no panic").login_origin = Some("http://127.0.0.1:1");
-    let url = server.url() + "/mcp";
-    declare(&place, &json!({ "s": { "url": url } }));
-    assert_has(&try_to_log_in(&place, ""), &["`oauth.issuer`"]);
+    *tokens.lock().expect("no panic") = Tokens {
+        login_origin: Some("http://127.0.0.1:1"),
+        advertises_iss: true,
+        ..Tokens::default()
+    };
+    declare(&place, &json!({ "s": { "url": server.url() + "/mcp" } }));
+    assert_has(&try_to_log_in(&place, ""), &["does not name its issuer"]);
     assert_eq!(tokens.lock().expect("no panic").issued, 0);
-    declare(
-        &place,
-        &json!({ "s": { "url": url, "oauth": { "issuer": server.url() } } }),
-    );
+    tokens.lock().expect("no panic").advertises_iss = false;
     log_in(&place, "");
 }
 

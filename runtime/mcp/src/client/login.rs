@@ -197,9 +197,9 @@ impl PendingLogin {
             self.authorizer.replace_login(&self.name, Some(&self.login)).await
         };
         finishing.await.map(drop).map_err(|error| match error {
-            AuthError::AuthorizationServerMissingIssuer { expected_issuer } => format!(
-                "the redirect does not name its issuer: copy the whole address, or set `oauth.issuer` to `{expected_issuer}` if you trust that server"
-            ),
+            AuthError::AuthorizationServerMissingIssuer { .. } => {
+                "the redirect does not name its issuer: log in again, and copy the whole address".to_owned()
+            }
             other => root_cause(&other),
         })
     }

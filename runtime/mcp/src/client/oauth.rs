@@ -210,9 +210,10 @@ impl Authorizer {
                 .await?;
         if let Some(issuer) = &self.settings.issuer {
             manager.set_expected_issuer(issuer)?;
-            // The redirect need not name the issuer, because the MCP server cannot substitute another.
-            manager.set_allow_missing_response_issuer(true);
         }
+        // Some providers have their login page on another origin and send no `iss`. Rejecting them would not stop a hostile
+        // server, which can redirect there from its own origin. A server that advertises `iss` must still send it.
+        manager.set_allow_missing_response_issuer(true);
         let store = InMemoryCredentialStore::new();
         manager.set_credential_store(store.clone());
         let found = manager.resolve_metadata_from_challenge(challenge).await?;
