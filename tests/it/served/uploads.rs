@@ -1,10 +1,13 @@
 //! Tests of job inputs: callers may upload documents, but cannot name unlisted paths on the daemon's host.
 
+use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::os::unix::fs::symlink;
+use std::time::Duration;
 
 use anthill_kit::wait::{WAIT_MAX, wait_for};
+use ignore::WalkBuilder;
 use serde_json::{Value, json};
 use tar::{Builder, EntryType, Header};
 
@@ -98,6 +101,24 @@ fn uploads_are_readable_by_their_tenants_jobs() {
     });
     let tasks = served.call(("GET", &format!("{path}/tasks")), Some(&web), None);
     assert!(tasks.text().contains("docs/tides.md"), "{}", tasks.text());
+}
+
+#[test]
+fn an_unused_upload_is_kept_for_at_least_an_hour() {
+    let served = Served::start("[serve.keep]\nuploads = \"1ms\"\n");
+    let key = served.key("web", "developer", "web");
+    let documents = archive(&[(EntryType::Regular, "tides.md", "The moon moves the sea.")]);
+    assert_eq!(send(&served, &key, documents.len(), &documents).0, 200);
+    let uploads = served.place.path(".anthill/uploads");
+    let uploaded = uploads.metadata().and_then(|it| it.modified()).expect("a time");
+    for (minutes, removed) in [(55, 0), (65, 1)] {
+        let used = uploaded - Duration::from_mins(minutes);
+        for entry in WalkBuilder::new(&uploads).standard_filters(false).build() {
+            let file = File::open(entry.expect("an entry").path()).expect("it opens");
+            file.set_modified(used).expect("its time can be set");
+        }
+        assert_eq!(served.place.run(["gc", "--json"]).json()["uploads"], removed);
+    }
 }
 
 #[test]
