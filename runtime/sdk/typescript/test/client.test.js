@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import dns from "node:dns";
 import { once } from "node:events";
 import http from "node:http";
 import { after, before, describe, it } from "node:test";
@@ -162,6 +163,19 @@ describe("Client", () => {
     assert.equal((await new Client({ server: "http://daemon.invalid:7700" }).jobs.show("x")).goal, "proxied");
     await assert.rejects(new Client({ server: world.server, key: world.key }).jobs.show("x"), { status: 400 });
     assert.deepEqual(urls, ["http://daemon.invalid:7700/v1/jobs/x"]);
+  });
+
+  it("asks HTTPS_PROXY for a tunnel, unless NO_PROXY names the host", async (t) => {
+    const tunnels = [];
+    const proxy = http.createServer().on("connect", (request, socket) => (tunnels.push(request.url), socket.end("HTTP/1.1 403 Forbidden\r\n\r\n")));
+    t.after(() => proxy.close());
+    await once(proxy.listen(0, "127.0.0.1"), "listening");
+    t.mock.property(process, "env", { HTTPS_PROXY: `http://127.0.0.1:${proxy.address().port}`, NO_PROXY: "direct.invalid" });
+    t.mock.method(dns, "lookup", (host, options, done) => done(new Error(`looked up ${host}`)));
+    const request = (server) => all(new Connection({ server }).stream("/jobs"));
+    await assert.rejects(request("https://daemon.invalid:7700"), /403/);
+    await assert.rejects(request("https://direct.invalid:7700"), /looked up direct.invalid/);
+    assert.deepEqual(tunnels, ["daemon.invalid:7700"]);
   });
 
   it("does not print the key", async () => {
