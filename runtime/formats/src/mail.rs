@@ -19,6 +19,9 @@ mod tests;
 /// Maximum nesting depth of multiparts within one message.
 const PART_DEPTH_MAX: usize = 32;
 
+/// Maximum nesting depth of multiparts and messages together. The parser's time grows with its square.
+const PARSER_DEPTH_MAX: usize = 1_024;
+
 /// Reads an attachment that is not a message.
 pub(crate) type ReadDocument = fn(DocumentFormat, &str, &[u8], &mut ByteBudget) -> Result<ExtractedText>;
 
@@ -59,15 +62,15 @@ impl MailReader<'_> {
     }
 
     fn parse(&mut self, bytes: &[u8]) -> Result<ExtractedText> {
-        // Extraction has its own limits on memory, time and depth.
+        // The file's size limits the number of parts and headers.
         let parser = MessageParser::new()
-            .max_depth(usize::MAX)
+            .max_depth(PARSER_DEPTH_MAX)
             .max_parts(usize::MAX)
             .max_headers(usize::MAX)
             .max_header_size(usize::MAX)
             .max_header_values(usize::MAX);
         let message = parser.parse(bytes).ok_or(SkipReason::Damaged)?;
-        // The parser still stops, without failing, when its searches for missing boundaries take too long.
+        // The parser leaves out parts without failing if they are too deep, or if its searches for boundaries take too long.
         if message
             .parts()
             .any(|part| part.flags().intersects(PartFlags::LIMIT_REACHED))
@@ -203,9 +206,10 @@ fn write_headers(message: MessageRef, text: &mut TextBuilder) -> Result<()> {
             _ => one_line(&parsed),
         }
     };
+    let subject = message.subject().filter(|it| !it.is_empty());
     text.write_heading(
         1,
-        &repaired(HeaderName::Subject, message.subject().unwrap_or("").to_owned()),
+        &repaired(HeaderName::Subject, subject.unwrap_or("").to_owned()),
     )?;
     let date = message
         .date()
@@ -217,11 +221,10 @@ fn write_headers(message: MessageRef, text: &mut TextBuilder) -> Result<()> {
         (HeaderName::Cc, message.cc().map(format_addresses)),
         (HeaderName::Date, date),
         // Repeat the subject, because a program that reads only the passages does not see headings.
-        (HeaderName::Subject, message.subject().map(str::to_owned)),
+        (HeaderName::Subject, subject.map(str::to_owned)),
     ];
     let line = |(name, value): (HeaderName, Option<String>)| {
-        let value = value.filter(|it| !it.is_empty())?;
-        Some(format!("{}: {}", name.as_static_str(), repaired(name, value)))
+        Some(format!("{}: {}", name.as_static_str(), repaired(name, value?)))
     };
     text.write_paragraph(&fields.into_iter().filter_map(line).collect::<Vec<_>>().join("\n"))
 }

@@ -174,6 +174,8 @@ fn nesting_is_limited() {
     };
     assert!(nested(MESSAGE_DEPTH_MAX).ends_with("Text"));
     assert!(nested(MESSAGE_DEPTH_MAX + 1).contains("[The forwarded message was not read"));
+    let deepest = "Content-Type: message/rfc822\n\n".repeat(PARSER_DEPTH_MAX) + "\nText";
+    assert_eq!(read("a.eml", deepest.as_bytes()), Err(SkipReason::Damaged));
 }
 
 #[test]
@@ -215,6 +217,8 @@ fn a_multipart_without_parts_keeps_its_text() {
 #[test]
 fn an_empty_subject_is_left_out() {
     assert_eq!(body("Subject:", b"Text").as_deref(), Ok("<body>Text"));
+    let hidden = body("To: undisclosed-recipients:;", b"Text");
+    assert!(hidden.expect("a message").contains("To:"));
 }
 
 #[test]
