@@ -208,6 +208,29 @@ def test_a_handler_waits_for_approvals_without_its_slot_and_gets_its_task_back(c
     assert world.points("first") == ["model0"] * 2
 
 
+def test_a_handler_is_not_evicted_while_it_resumes(client, start, submit, monkeypatch):
+    worker, starts = Worker(waiting_max=1), []
+
+    @worker.role("patient")
+    def patient(task, goal):
+        starts.append(goal)
+        return task.step("refund", lambda: "paid", effect="ask")
+
+    def accepted_after_an_eviction(lease, resume):
+        waiting = list(worker._waiting)
+        submit("patient", "second")
+        until(lambda: list(worker._waiting) != waiting)
+        return not lease.send(resume)
+
+    monkeypatch.setattr("anthill._run._is_accepted", accepted_after_an_eviction)
+    start(worker)
+    job = submit("patient", "first", work=ONCE)
+    until(lambda: worker._waiting)
+    approve(client, job)
+    assert client.result(job, through_pauses=True) == "paid"
+    assert starts == ["first", "second"]
+
+
 @pytest.mark.parametrize("limit", [{"waiting_max": 1}, {"wait_seconds": 0.01}], ids=["number", "time"])
 def test_a_handler_that_may_wait_no_longer_is_replayed(limit, client, start, submit, world):
     start(worker := waiting_worker(starts := [], **limit))

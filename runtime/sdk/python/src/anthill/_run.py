@@ -83,7 +83,8 @@ def step_id() -> str | None:
 class Run:
     """Sends a handler's requests, and holds them while the task has no lease. Thread-safe.
 
-    `on_suspended` gets a future that is done when the wait is over. It must end a run that waits too long.
+    `on_suspended` gets a future that is done when the wait is over. It must not block, and must expire a run that waits
+    too long.
     """
 
     def __init__(
@@ -133,6 +134,12 @@ class Run:
             self._wait.set_result(None)
         if lease:
             lease.end()
+
+    def expire(self, wait: Future[None]) -> None:
+        """Ends a run that still waits. Ending one that is taking up a new lease would cost its task an attempt."""
+        with self._lock:
+            if not wait.done() and self._latest.has_ended:
+                self.end()
 
     def attach(self, lease: Lease, description: Mapping[str, Any]) -> bool:
         """Continues under a new lease. If it returns False, the run has ended, and the lease is free for a new one."""

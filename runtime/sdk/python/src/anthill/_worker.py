@@ -36,6 +36,8 @@ if TYPE_CHECKING:
 _HELD_POLL_SECONDS = 0.5
 # The longest time between two checks of whether the job of a waiting handler has ended.
 _JOB_CHECK_SECONDS_MAX = 30
+# How often an overdue handler is checked while it takes up a new lease, which it may lose again.
+_EXPIRY_RETRY_SECONDS = 0.05
 # Identifies the goal and the options of a job that `run_job` has submitted without an idempotency key.
 _CALL_LABEL = "anthill-run-job"
 
@@ -229,11 +231,11 @@ class Worker:
         with self._changed:
             self._stopping.set()
             self._changed.notify_all()
-            waiting = list(self._waiting.values())
+            waiting = dict(self._waiting)
         self._polls.interrupt()
         # A signal handler may call this, and must not wait for a run's lock.
-        for run in waiting:
-            start(run.end)
+        for over, run in waiting.items():
+            start(functools.partial(run.expire, over))
 
     def _serve(self, loop: asyncio.AbstractEventLoop) -> None:
         request = present(roles=list(self._roles), version=self._version, lease_seconds=self._lease_seconds)
@@ -305,7 +307,7 @@ class Worker:
     def _start(self, role: Role, lease: Lease, begin: Any, loop: asyncio.AbstractEventLoop) -> None:
         task_id = begin["task"]["id"]
         kind = RehearsedRun if is_rehearsed() else Run
-        run = kind(lease, begin, lambda run, over: start(lambda: self._hold(run, lease.job_id, over)))
+        run = kind(lease, begin, lambda run, over: self._hold(run, lease.job_id, over))
         if isinstance(run, RehearsedRun):
             run.stop_worker = self.stop
             watch_requests()
@@ -325,14 +327,17 @@ class Worker:
         with self._changed:
             self._waiting[over] = run
             surplus = len(self._waiting) - (0 if self._stopping.is_set() else self._waiting_max)
-            evicted = [self._waiting.pop(key) for key in list(self._waiting)[: max(surplus, 0)]]
-        for each in evicted:
-            each.end()
+            evicted = {key: self._waiting.pop(key) for key in list(self._waiting)[: max(surplus, 0)]}
+        for key, each in evicted.items():
+            each.expire(key)
+        start(lambda: self._time_out(run, job_id, over))
+
+    def _time_out(self, run: Run, job_id: str, over: Future[None]) -> None:
         left, pause = self._wait_seconds, 1.0
-        while not wait([over], min(pause, left)).done:
+        while not wait([over], min(pause, max(left, _EXPIRY_RETRY_SECONDS))).done:
             left, pause = left - pause, min(2 * pause, _JOB_CHECK_SECONDS_MAX)
             if left <= 0 or self._has_ended(job_id):
-                run.end()
+                run.expire(over)
         with self._changed:
             self._waiting.pop(over, None)
 
