@@ -76,17 +76,17 @@ fn start() -> (ModelServer, Arc<Mutex<Tokens>>) {
     )
 }
 
-/// Tries to log in as a person whose browser is on another machine, and returns the output.
-fn try_to_log_in(place: &Workplace, variables: &str) -> String {
+/// Tries to log in as a person whose browser is on another machine, and returns the output. `query` goes into the redirect.
+fn try_to_log_in(place: &Workplace, variables: &str, query: &str) -> String {
     let script = format!(
         r"rm -f said; (until grep -qs -e state= -e error said; do sleep 0.05; done; echo http://localhost/?state=wrong
-        sed -n 's|^http.*?|http://localhost/?code=1\&|p' said) | {variables} anthill mcp login s bundle 2> said || cat said"
+        sed -n 's|^http.*?|http://localhost/?{query}\&|p' said) | {variables} anthill mcp login s bundle 2> said || cat said"
     );
     shell(place, &script).end().ok()
 }
 
 fn log_in(place: &Workplace, variables: &str) {
-    assert_has(&try_to_log_in(place, variables), &["is logged in"]);
+    assert_has(&try_to_log_in(place, variables, "code=1"), &["is logged in"]);
 }
 
 /// Has several processes find the token expired at once, and checks that one of them renews it.
@@ -143,9 +143,15 @@ fn a_redirect_needs_an_issuer_only_if_the_server_advertises_one() {
         ..Tokens::default()
     };
     declare(&place, &json!({ "s": { "url": server.url() + "/mcp" } }));
-    assert_has(&try_to_log_in(&place, ""), &["does not name its issuer"]);
-    assert_eq!(tokens.lock().expect("no panic").issued, 0);
+    let with_issuer = |issuer: &str| try_to_log_in(&place, "", &format!(r"code=1\&iss={issuer}"));
+    assert_has(
+        &try_to_log_in(&place, "", "code=1"),
+        &["does not name its issuer"],
+    );
+    assert_has(&with_issuer(&server.url()), &["is logged in"]);
     tokens.lock().expect("no panic").advertises_iss = false;
+    assert_has(&with_issuer("http://127.0.0.1:1"), &["issuer mismatch"]);
+    assert_eq!(tokens.lock().expect("no panic").issued, 1);
     log_in(&place, "");
 }
 
