@@ -208,7 +208,8 @@ def test_a_handler_waits_for_approvals_without_its_slot_and_gets_its_task_back(c
     assert world.points("first") == ["model0"] * 2
 
 
-def test_a_handler_is_not_evicted_while_it_resumes(client, start, submit, monkeypatch):
+@pytest.mark.parametrize("is_suspended_again", [False, True])
+def test_eviction_waits_for_the_outcome_of_a_resume(is_suspended_again, client, start, submit, monkeypatch):
     worker, starts = Worker(waiting_max=1), []
 
     @worker.role("patient")
@@ -220,15 +221,21 @@ def test_a_handler_is_not_evicted_while_it_resumes(client, start, submit, monkey
         waiting = list(worker._waiting)
         submit("patient", "second")
         until(lambda: list(worker._waiting) != waiting)
+        if is_suspended_again:
+            lease.end(is_suspended=True)
         return not lease.send(resume)
 
     monkeypatch.setattr("anthill._run._is_accepted", accepted_after_an_eviction)
     start(worker)
     job = submit("patient", "first", work=ONCE)
     until(lambda: worker._waiting)
+    (run,) = worker._waiting.values()
     approve(client, job)
-    assert client.result(job, through_pauses=True) == "paid"
-    assert starts == ["first", "second"]
+    if is_suspended_again:
+        until(lambda: run.has_ended)
+    else:
+        assert client.result(job, through_pauses=True) == "paid"
+        assert starts == ["first", "second"]
 
 
 @pytest.mark.parametrize("limit", [{"waiting_max": 1}, {"wait_seconds": 0.01}], ids=["number", "time"])

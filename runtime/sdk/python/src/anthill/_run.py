@@ -136,10 +136,14 @@ class Run:
             lease.end()
 
     def expire(self, wait: Future[None]) -> None:
-        """Ends a run that still waits. Ending one that is taking up a new lease would cost its task an attempt."""
+        """Ends a run that still waits. One that is taking up a new lease is spared unless it loses that too."""
         with self._lock:
-            if not wait.done() and self._latest.has_ended:
-                self.end()
+            if wait.done():
+                return
+            if (lease := self._latest).has_ended:
+                return self.end()
+        # Ending it now would cost the task an attempt.
+        lease.on_end(lambda: self.expire(wait))
 
     def attach(self, lease: Lease, description: Mapping[str, Any]) -> bool:
         """Continues under a new lease. If it returns False, the run has ended, and the lease is free for a new one."""

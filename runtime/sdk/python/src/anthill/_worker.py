@@ -36,8 +36,6 @@ if TYPE_CHECKING:
 _HELD_POLL_SECONDS = 0.5
 # The longest time between two checks of whether the job of a waiting handler has ended.
 _JOB_CHECK_SECONDS_MAX = 30
-# How often an overdue handler is checked while it takes up a new lease, which it may lose again.
-_EXPIRY_RETRY_SECONDS = 0.05
 # Identifies the goal and the options of a job that `run_job` has submitted without an idempotency key.
 _CALL_LABEL = "anthill-run-job"
 
@@ -334,10 +332,11 @@ class Worker:
 
     def _time_out(self, run: Run, job_id: str, over: Future[None]) -> None:
         left, pause = self._wait_seconds, 1.0
-        while not wait([over], min(pause, max(left, _EXPIRY_RETRY_SECONDS))).done:
+        while not wait([over], min(pause, left)).done:
             left, pause = left - pause, min(2 * pause, _JOB_CHECK_SECONDS_MAX)
             if left <= 0 or self._has_ended(job_id):
                 run.expire(over)
+                over.result()
         with self._changed:
             self._waiting.pop(over, None)
 
