@@ -50,7 +50,7 @@ fn guide_fails_over() {
     let place = workplace();
     for port in ["771", "772", "773"] {
         for node in 1..=3 {
-            place.write(&format!("{port}{node}"), free_address().to_string());
+            place.write(format!("{port}{node}"), free_address().to_string());
         }
     }
     let steps = format!("{files}{start}{kill}").replace("15s", "3s");
