@@ -60,8 +60,12 @@ fn guide_fails_over() {
             steps.replace(&format!("127.0.0.1:{port}"), &format!("$(cat {port})"))
         });
     let url = database.url();
-    let script =
-        format!("export ANTHILL_STORE='{url}'\ntrap 'kill -9 $(cat node?.pid) || true' EXIT\n{steps}");
+    let script = format!(
+        "export ANTHILL_STORE='{url}'\ntrap 'kill -9 $(cat node?.pid) || true' EXIT\n{steps}\n\
+         anthill job events ants --json --data-dir node2"
+    );
     let output = follow(&place, &script);
     assert_has(&output, &["node1", "node2", "node3", "pheromone trails"]);
+    let owners = output.matches(r#""event":"lead_changed""#).count();
+    assert_eq!(owners, 2, "the job did not move once: {output}");
 }

@@ -179,6 +179,17 @@ fn nesting_is_limited() {
 }
 
 #[test]
+fn multiparts_nest_31_deep() {
+    let nested = |levels: usize| {
+        let wrap = |inner: String, level: usize| multipart(&format!("x-{level}-mixed"), &[&inner]);
+        let message = (0..levels).fold("\nText".to_owned(), wrap);
+        read("a.eml", message.as_bytes())
+    };
+    assert_eq!(nested(31).as_deref(), Ok("<body>Text"));
+    assert_eq!(nested(32), Err(SkipReason::Damaged));
+}
+
+#[test]
 fn many_parts_and_long_headers_are_read_whole() {
     let part = "A: 1\nB: 2\nC: 3\nD: 4\nE: 5\nF: 6\nTo: a@b, c@d, e@f, g@h, i@j, k@l, m@n, o@p\n\nText";
     let many = read("a.eml", multipart("mixed", &vec![part; 20_000]).as_bytes());
