@@ -148,7 +148,11 @@ class AgeingCluster:
     def cpu_ms(self) -> dict[str, float]:
         own = sum(cpu_seconds(node.process.pid) for node in self.nodes)
         database = cpu_seconds(self.postgres.process.pid)
-        return {"the nodes": own * 1e3, "PostgreSQL": database * 1e3}
+        return {
+            "the nodes": own * 1e3,
+            "PostgreSQL": database * 1e3,
+            "this script": time.process_time() * 1e3,
+        }
 
     def busy(self) -> dict[str, float]:
         """Returns the medians of three samples."""
