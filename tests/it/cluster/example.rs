@@ -62,10 +62,11 @@ fn guide_fails_over() {
     let url = database.url();
     let script = format!(
         "export ANTHILL_STORE='{url}'\ntrap 'kill -9 $(cat node?.pid) || true' EXIT\n{steps}\n\
-         anthill job events ants --json --data-dir node2"
+         anthill job events ants --json --data-dir node2 > events.jsonl"
     );
     let output = follow(&place, &script);
     assert_has(&output, &["node1", "node2", "node3", "pheromone trails"]);
-    let owners = output.matches(r#""event":"lead_changed""#).count();
-    assert!(owners > 1, "the job did not move: {output}");
+    let events = place.read("events.jsonl");
+    let owners = events.matches(r#""event":"lead_changed""#).count();
+    assert!(owners > 1, "the job did not move: {events}");
 }
