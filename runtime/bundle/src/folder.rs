@@ -196,6 +196,7 @@ pub fn read_with_tools(
         file: String::new(),
         key_lines: BTreeMap::new(),
         invalid_functions: BTreeMap::new(),
+        ignored_roles: BTreeMap::new(),
         skills: BTreeMap::new(),
         orchestrators: BTreeMap::new(),
         primary_agents: BTreeSet::new(),
@@ -220,6 +221,7 @@ pub fn read_with_tools(
     let ParsedBundle { flaws, warnings, .. } = &mut reader.parsed;
     for list in [flaws, warnings] {
         list.sort_by(|one, other| (&one.file, one.line).cmp(&(&other.file, other.line)));
+        list.dedup();
     }
     reader.parsed
 }
@@ -237,6 +239,8 @@ struct BundleReader<'a> {
     key_lines: BTreeMap<String, [usize; 3]>,
     /// The errors of invalid Python tool files, by tool name. Each counts as an error only if a role lists the tool.
     invalid_functions: BTreeMap<String, BundleDiagnostic>,
+    /// The errors of ignored agent files, by file stem. Each counts as an error only if a role delegates to that name.
+    ignored_roles: BTreeMap<String, BundleDiagnostic>,
     /// The directory of each skill, with a trailing slash.
     skills: BTreeMap<String, String>,
     /// The roles that list a tool for subagents but no `delegates`, with their rules for subagents.

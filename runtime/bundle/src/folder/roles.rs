@@ -68,6 +68,14 @@ impl BundleReader<'_> {
             return self.parsed.flaws.append(&mut skipped);
         }
         for mut error in skipped {
+            let name = error
+                .file
+                .rsplit('/')
+                .next()
+                .and_then(|file| file.split('.').next());
+            self.ignored_roles
+                .entry(name.unwrap_or_default().to_owned())
+                .or_insert_with(|| error.clone());
             error.message.insert_str(0, "this file is ignored: ");
             self.parsed.warnings.push(error);
         }
@@ -373,6 +381,15 @@ impl BundleReader<'_> {
                 let (what, remedy) = match bundle.role(delegate) {
                     // A role that could not be read is reported in its own file.
                     None if self.parsed.is_partial => continue,
+                    None if let Some(error) = self.ignored_roles.get(delegate) => {
+                        errors.push((
+                            error.file.clone(),
+                            error.line,
+                            error.message.clone(),
+                            error.remedy.clone(),
+                        ));
+                        continue;
+                    }
                     None => {
                         let known: Vec<&str> = self.parsed.role_files.keys().map(String::as_str).collect();
                         (

@@ -46,6 +46,19 @@ fn a_subagent_tool_delegates_to_the_agents_that_the_file_allows() {
 }
 
 #[test]
+fn a_malformed_delegate_is_reported_in_its_own_file() {
+    let team = with_members(
+        "---\nanthill: {delegates: [tester]}\n---",
+        "---\ntool: [Read]\n---",
+    );
+    let [flaw] = team.flaws.as_slice() else {
+        panic!("{:?}", team.flaws)
+    };
+    assert_eq!((flaw.file.as_str(), flaw.line), (".claude/agents/tester.md", 2));
+    assert!(flaw.message.contains("did you mean `tools`"), "{flaw:?}");
+}
+
+#[test]
 fn a_team_keeps_its_lead_and_primary_agents_get_no_subtasks() {
     let team = with_members(
         "---\nanthill: {delegates: [tester]}\n---",
