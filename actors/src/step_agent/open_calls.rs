@@ -119,6 +119,7 @@ impl AgentState {
         reply: &Arc<ModelReply>,
     ) -> Result<(), ActorProcessingErr> {
         self.warn_if_refused(reply)?;
+        self.warn_if_cut(reply)?;
         let (Some(mut call), AgentStage::Program(running)) =
             (self.record_call(step_id, reply)?, &mut self.stage)
         else {

@@ -15,7 +15,7 @@ use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::model::{
     AnswerSchema, Image, Message, ModelReply, ModelRequest, ModelSettings, Models, ProviderState,
-    RequestHints,
+    RequestHints, StopReason,
 };
 use anthill_contracts::ports::tool::{EffectClass, ToolSpec, is_tool_name};
 use ractor::ActorProcessingErr;
@@ -117,16 +117,32 @@ impl AgentState {
         }
     }
 
+    /// Adds a warning to the job if `reply` was cut short, because many frameworks return such a text as the answer.
+    pub(super) fn warn_if_cut(&mut self, reply: &ModelReply) -> Result<(), ActorProcessingErr> {
+        let is_cut = matches!(
+            reply.stop,
+            StopReason::Length | StopReason::Context | StopReason::Filtered
+        );
+        // A prompt that is too long is an error, which the program sees.
+        if is_cut && !reply.is_too_long() && self.has_warnings() {
+            return self.report(AgentEvent::Warning(TaskWarning::ResponseCut));
+        }
+        Ok(())
+    }
+
+    /// Whether the job records warnings. One with the first prompts cannot, and an endpoint call has no reader for them.
+    fn has_warnings(&self) -> bool {
+        let roles = &self.arguments.ports.roles;
+        !roles.is_v1() && roles.bundle().name != CALL_BUNDLE
+    }
+
     /// Adds a job warning for an agent's first refused request, because the program's framework may swallow the error.
     pub(super) fn warn_of_refusal(&mut self, reason: &str) -> Result<(), ActorProcessingErr> {
-        let roles = &self.arguments.ports.roles;
+        let has_warnings = self.has_warnings();
         let AgentStage::Program(running) = &mut self.stage else {
             return Ok(());
         };
-        if roles.is_v1()
-            || roles.bundle().name == CALL_BUNDLE
-            || std::mem::replace(&mut running.has_refusal, true)
-        {
+        if !has_warnings || std::mem::replace(&mut running.has_refusal, true) {
             return Ok(());
         }
         let warning = TaskWarning::CallRefused(FailureSummary::message(reason));

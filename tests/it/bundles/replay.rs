@@ -7,8 +7,9 @@ use std::process::Command;
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::finished::Finished;
-use anthill_kit::model_server::{ModelServer, Protocol};
+use anthill_kit::model_server::{ModelServer, Protocol, Response, chunk, events};
 use anthill_kit::wait::wait_for;
+use serde_json::json;
 
 use super::programs::{has_python, result, workplace, write};
 
@@ -145,4 +146,25 @@ fn changed_request_is_sent_instead_of_replayed() {
         2,
         "{events}"
     );
+}
+
+#[test]
+fn a_response_that_was_cut_short_gives_a_warning() {
+    if !has_python() {
+        return;
+    }
+    for (reason, is_cut) in [("length", true), ("content_filter", true), ("stop", false)] {
+        let (_, place) = asking("\"\"");
+        place.write("signs/go", "");
+        let server = ModelServer::start(move |_| {
+            let usage = json!({ "prompt_tokens": 9, "completion_tokens": 2 });
+            Response::stream(
+                events(&[chunk(&json!({ "content": "Part of" }), &json!(reason), &usage)])
+                    + "data: [DONE]\n\n",
+            )
+        });
+        server.configure(&place, Protocol::Openai, "");
+        let summary = place.run([&RUN[..], &["--strict"]].concat()).ok();
+        assert_eq!(summary.contains("was cut short"), is_cut, "{summary}");
+    }
 }

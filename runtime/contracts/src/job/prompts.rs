@@ -47,6 +47,8 @@ pub enum TaskWarning {
     ImageUnseen(String),
     /// The answer quotes an image or a scan, which no check can read. Holds the file's path.
     QuotationUnverified(String),
+    /// The task's program received a model's response that ended at the token limit or was filtered.
+    ResponseCut,
 }
 
 impl fmt::Display for TaskWarning {
@@ -58,6 +60,9 @@ impl fmt::Display for TaskWarning {
             }
             Self::ResultUnread => "the model answered without reading all of a long tool result",
             Self::ContextShortened => "earlier results or turns were left out to fit the context limit",
+            Self::ResponseCut => {
+                "a model response was cut short by a token limit or a content filter, so the result may be incomplete"
+            }
             Self::SessionLost(reason) => {
                 return write!(f, "its agent started over with its files, because {reason}");
             }

@@ -14,7 +14,10 @@ impl JobState {
                 let position = self.tasks.position_or_insert(*task_id);
                 self.tasks[position].is_truncated |= !matches!(
                     warning,
-                    TaskWarning::ContextShortened | TaskWarning::CallRefused(_) | TaskWarning::SessionLost(_)
+                    TaskWarning::ContextShortened
+                        | TaskWarning::CallRefused(_)
+                        | TaskWarning::SessionLost(_)
+                        | TaskWarning::ResponseCut
                 );
                 self.warned.entry(warning.clone()).or_default().insert(position);
                 return;
