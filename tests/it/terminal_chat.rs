@@ -182,7 +182,7 @@ fn key_resumes_a_chat_without_its_original_arguments() {
         ("--budget steps=9", true),
     ] {
         let shown = rig.piped(&format!("--key a {flags} 2>&1"));
-        assert_eq!(shown.contains("keeps its stored agent"), is_ignored, "{shown}");
+        assert_eq!(shown.contains("keeps the agent"), is_ignored, "{shown}");
     }
     for (arguments, remedy) in [
         ("--key b", "name an AGENT"),

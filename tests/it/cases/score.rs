@@ -151,6 +151,8 @@ fn a_job_without_answers_is_scored_by_its_checks() {
     assert!(!told.contains("  score  "), "{told}");
     let shown = place.run(["job", "show", id(&newest(&place))]).ok();
     assert!(shown.contains(": word overlap with the question"), "{shown}");
+    let watched = place.run(["job", "watch", id(&newest(&place))]).ok();
+    assert!(!watched.contains("  score  "), "{watched}");
     assert_eq!(newest(&place)["score"]["by"], "checks");
     // Work that is taken over was not scored again.
     let told = place.run(["run", "job.toml"]).ok();

@@ -203,7 +203,7 @@ pub(super) fn chat(
             let settings = chat.new_conversation_settings(&setting, spec, arguments.user).await?;
             if settings.is_none() && has_settings {
                 notices::notice(
-                    "this conversation keeps its stored agent, model, inputs and budget; to change them, choose another `--key`",
+                    "this conversation keeps the agent, model, inputs and budget that it was started with; to select others, choose another `--key` (edits to a local agent's files still take effect)",
                 );
             }
             let exit = chat

@@ -20,7 +20,7 @@ use crate::invocation::CliInvocation;
 use crate::view::effects::Effects;
 use crate::view::questions::OpenQuestion;
 use crate::view::score::{self, Score};
-use crate::view::summary::{resume_command, status_label};
+use crate::view::summary::{has_brief_bundle, resume_command, status_label};
 use crate::view::tiers;
 use crate::{blocking, connect, display, ledger, tables, view};
 
@@ -332,8 +332,7 @@ fn show_summary(
         console.line(format!("  {head:<9}  {line}"))?;
     }
     if let Some(sums) = &job.score {
-        let is_brief = job.bundle.as_deref().is_none_or(|name| name == "brief");
-        for line in Score::of(sums).lines_for(is_brief) {
+        for line in Score::of(sums).lines_for(has_brief_bundle(job)) {
             let (head, rest) = line.split_at(9);
             console.line(format!("  {head}  {rest}"))?;
         }

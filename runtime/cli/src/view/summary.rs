@@ -75,6 +75,8 @@ pub struct Summary {
     pub(crate) lessons_line: Option<String>,
     #[serde(skip)]
     pub(crate) task_labels: failures::TaskLabels,
+    #[serde(skip)]
+    is_brief: bool,
     /// The invocation to use in suggested commands.
     #[serde(skip)]
     call: CliInvocation,
@@ -148,6 +150,11 @@ impl ResultSummary {
     }
 }
 
+/// Whether a job runs the built-in `brief`.
+pub(crate) fn has_brief_bundle(row: &JobRow) -> bool {
+    row.bundle.as_deref().is_none_or(|name| name == "brief")
+}
+
 /// Returns the label for a job's status. A paused job that has a result with documents missing is labelled `partial`.
 pub const fn status_label(status: JobStatus, reason: Option<ReasonCode>) -> &'static str {
     match (status, reason) {
@@ -179,6 +186,9 @@ impl Summary {
             score: row.score.as_ref().map(Score::of),
             curve: Vec::new(),
             elapsed_ms: row.spent.wall_ms,
+            is_brief: result
+                .as_ref()
+                .map_or_else(|| has_brief_bundle(row), |result| result.is_brief),
             result,
             earlier: Vec::new(),
             resume: resume_command(row, call),
@@ -262,8 +272,7 @@ impl Summary {
     /// Prints the score, unless it comes from the checks of a brief. Those checks measure word overlap with the
     /// question, which is useful for comparing strategies but gives many correct briefs a low score.
     fn print_score(&self, console: &mut Console) -> Result<(), CommandFailure> {
-        let is_brief = self.result.as_ref().is_some_and(|result| result.is_brief);
-        let is_shown = |score: &&Score| score.by == ScoreSource::Answers || !is_brief;
+        let is_shown = |score: &&Score| score.by == ScoreSource::Answers || !self.is_brief;
         let Some(score) = self.score.as_ref().filter(is_shown) else {
             return Ok(());
         };

@@ -54,7 +54,9 @@ pub(super) fn read(
             in_sheet,
         };
         if cells == names && names.len() > 1 {
-            doubts.note("follows a repeated header, which was left out", row);
+            if rows.peek().is_some() {
+                doubts.note("follows a repeated header, which was left out", row);
+            }
             repeated += 1;
             continue;
         }

@@ -175,6 +175,14 @@ fn ambiguous_file_is_rejected_with_the_cause() {
 }
 
 #[test]
+fn a_header_repeated_at_the_end_names_no_row() {
+    let csv = b"id,text\n1,a\n2,b\nid,text\n".to_vec();
+    let table = read_text("a.csv", csv, &TableRequest::default(), &RowFilter::default());
+    let warnings = table.expect("a table").header.warnings.concat();
+    assert!(!warnings.contains("row 3"), "{warnings}");
+}
+
+#[test]
 fn each_guess_is_reported_and_can_be_overridden() {
     let read = |request| {
         read_text(
