@@ -37,6 +37,7 @@ use anthill_contracts::ports::sources::{DocumentListing, InputSources};
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput, ToolSpec};
 use anthill_contracts::ports::workspace::{ProgramSite, Workspace};
 use anthill_contracts::trace::TraceParent;
+use anthill_text::long_integer::quote_long_integers;
 use futures::future::BoxFuture;
 use serde_json::Value;
 
@@ -693,7 +694,9 @@ impl WorkerBehavior {
                 if program.speaks == ProgramIoFormat::Text =>
             {
                 let wants_text = inputs.role.contract(false).is_none();
-                let read = serde_json::from_str(text).ok().filter(|_| !wants_text);
+                let read = serde_json::from_str(&quote_long_integers(text))
+                    .ok()
+                    .filter(|_| !wants_text);
                 read.unwrap_or(value)
             }
             _ => value,

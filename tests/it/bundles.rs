@@ -14,6 +14,7 @@ mod canaries;
 mod claims;
 mod evidence;
 pub(crate) mod invoices;
+mod long_integers;
 mod natives;
 mod plans;
 pub(crate) mod programs;

@@ -18,6 +18,9 @@
 //! its next brace, at most once per allowed JSON nesting level. An object truncated by the end of the text ends the
 //! scan.
 
+use std::borrow::Cow;
+
+use anthill_text::long_integer::quote_long_integers;
 use serde_json::{Deserializer, Value};
 
 /// Words that identify a reasoning marker by its name.
@@ -105,7 +108,10 @@ impl ObjectScanner {
                     let mut between = text[self.last_end..start].chars();
                     let is_listed = between.all(|c| c.is_whitespace() || c == ',');
                     self.listed = if is_listed { self.listed + 1 } else { 1 };
-                    self.values.push(value);
+                    self.values.push(match quote_long_integers(&text[start..end]) {
+                        Cow::Borrowed(_) => value,
+                        Cow::Owned(exact) => serde_json::from_str(&exact).unwrap_or(value),
+                    });
                 }
                 self.last_end = end;
                 end

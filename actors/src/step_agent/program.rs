@@ -4,6 +4,7 @@
 //! A background task of the agent owns the process while waiting for its output, and the agent's state owns
 //! it otherwise. Either way, the process ends when the agent does, for whatever reason.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use anthill_contracts::ports::program::{Process, ProcessEvent, ProgramExit, Prog
 use anthill_contracts::ports::tool::ToolOutput;
 use anthill_endpoint::references::tool_call_key;
 use anthill_otp::mailbox::Envelope;
+use anthill_text::long_integer::quote_long_integers;
 use ractor::ActorProcessingErr;
 use serde::Serialize;
 
@@ -329,7 +331,7 @@ impl AgentState {
     }
 
     pub(super) fn on_line(&mut self, line: &[u8]) -> Result<(), ActorProcessingErr> {
-        match serde_json::from_slice::<ProgramMessage>(line) {
+        match parse_message(line) {
             Ok(word) => self.on_program_message(word),
             Err(error) => self.fail(&invalid_line_message(line, &error)),
         }
@@ -736,6 +738,17 @@ fn killed_error(exit: &ProgramExit) -> ActorProcessingErr {
 
 fn timeout_message(seconds: u32) -> String {
     format!("it timed out after {seconds} s")
+}
+
+/// Parses a protocol line. Long integers become strings, except in a model request, whose schemas may have such limits.
+fn parse_message(line: &[u8]) -> serde_json::Result<ProgramMessage> {
+    let message = serde_json::from_slice(line)?;
+    if !matches!(message, ProgramMessage::Ask(_))
+        && let Ok(Cow::Owned(exact)) = str::from_utf8(line).map(quote_long_integers)
+    {
+        return serde_json::from_str(&exact);
+    }
+    Ok(message)
 }
 
 /// Describes an invalid protocol line and how to fix it.

@@ -16,6 +16,7 @@ use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::native::PromptMaterial;
 use anthill_contracts::ports::program::{Process, ProcessEvent, ProgramExit, ProgramInput};
 use anthill_contracts::ports::tool::ToolSpec;
+use anthill_text::long_integer::quote_long_integers;
 use futures::future::BoxFuture;
 use serde_json::{Map, Value};
 
@@ -188,9 +189,9 @@ impl SingleCallProgram {
         };
         match answer {
             // Only a write can return invalid JSON here, and a write must not fail for that reason.
-            Ok(RuntimeMessage::Result { ok: true, text, .. }) if self.returns_json => {
-                ProgramMessage::Finish(serde_json::from_str(&text).unwrap_or_else(|_| text.into()))
-            }
+            Ok(RuntimeMessage::Result { ok: true, text, .. }) if self.returns_json => ProgramMessage::Finish(
+                serde_json::from_str(&quote_long_integers(&text)).unwrap_or_else(|_| text.into()),
+            ),
             Ok(RuntimeMessage::Result { ok: true, text, .. }) => ProgramMessage::Finish(text.into()),
             Ok(RuntimeMessage::Result { text, .. }) => failed(text),
             Ok(RuntimeMessage::Rejected(errors)) => {

@@ -8,6 +8,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::services::CallerServices;
+use anthill_text::long_integer::quote_long_integers;
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
@@ -84,11 +85,22 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for InBody<T> {
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Problem> {
         let InBytes(bytes) = InBytes::from_request(request, state).await?;
-        let json: &[u8] = if bytes.is_empty() { b"{}" } else { &bytes };
-        Json::<T>::from_bytes(json)
-            .map(|Json(value)| Self(value))
-            .map_err(|rejection| Problem::rejected(rejection.status(), &rejection.body_text()))
+        parse_exact_body(&bytes).map(Self)
     }
+}
+
+/// Parses a body whose long integers become strings, so that they are not rounded.
+pub(crate) fn parse_exact_body<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
+    let exact = str::from_utf8(bytes).map(quote_long_integers);
+    parse_body(exact.as_deref().map_or(bytes, str::as_bytes))
+}
+
+/// Parses a body as it is. A schema needs that, because it may have a long integer as a limit.
+pub(crate) fn parse_body<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
+    let json: &[u8] = if bytes.is_empty() { b"{}" } else { bytes };
+    Json::<T>::from_bytes(json)
+        .map(|Json(value)| value)
+        .map_err(|rejection| Problem::rejected(rejection.status(), &rejection.body_text()))
 }
 
 /// Extracts the raw body, up to its route's size limit.

@@ -7,6 +7,7 @@ use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::prompts::PromptVersion;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::{AnswerSchema, LessonsAnswer, estimate_tokens};
+use anthill_text::long_integer;
 use jsonschema::error::ValidationErrorKind;
 use jsonschema::{ValidationError, Validator};
 use schemars::JsonSchema;
@@ -173,7 +174,12 @@ impl Contract {
                 } else {
                     place.as_str()
                 };
-                violation(format!("{place}: {}", error.masked()))
+                let is_of_type = matches!(
+                    error.kind(),
+                    ValidationErrorKind::Type { .. } | ValidationErrorKind::AnyOf { .. }
+                );
+                let advice = long_integer::advice_for(error.instance().as_str().filter(|_| is_of_type));
+                violation(format!("{place}: {}{advice}", error.masked()))
             })
             .collect()
     }

@@ -9,6 +9,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::job::call::ApprovalVerdict;
 use anthill_contracts::ports::mcp::ANSWER_PREFIX;
 use anthill_contracts::text_file::strip_bom;
+use anthill_text::long_integer::quote_long_integers;
 use serde_json::Value;
 
 use crate::view::escape;
@@ -39,7 +40,10 @@ impl Assignment {
     /// approved with the original value.
     pub(crate) fn apply(&self, arguments: &mut Value) -> Result<(), UserError> {
         let Self { name, value } = self;
-        let new = match (arguments.get(name), serde_json::from_str(value)) {
+        let new = match (
+            arguments.get(name),
+            serde_json::from_str(&quote_long_integers(value)),
+        ) {
             (None, Ok(answer @ Value::Object(_))) if name.starts_with(ANSWER_PREFIX) => answer,
             (None, _) if name.starts_with(ANSWER_PREFIX) => {
                 return Err(usage_error(format!(
@@ -72,7 +76,7 @@ pub(crate) fn parse_arguments(text: &str) -> Result<Value, UserError> {
             .map_err(|error| usage_error(format!("cannot read the arguments from `{path}`: {error}")))?,
         None => text.to_owned(),
     };
-    let fields = serde_json::from_str(strip_bom(&json));
+    let fields = serde_json::from_str(&quote_long_integers(strip_bom(&json)));
     let fields =
         fields.map_err(|error| usage_error(format!("invalid `--args`: expected a JSON object: {error}")))?;
     Ok(Value::Object(fields))

@@ -31,6 +31,7 @@ use anthill_contracts::knowledge::usage::JobLessons;
 use anthill_contracts::ports::services::{Resumption, Submission};
 use anthill_contracts::ports::sources::DocumentListing;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
+use anthill_text::long_integer::quote_long_integers;
 use serde_json::{Value, json};
 
 use self::table::TableOutput;
@@ -193,8 +194,8 @@ impl<'a> JobSession<'a> {
         let shown = match row.output {
             Some(digest) => {
                 let body = jobs.body(job_id, digest).await?;
-                let text = || String::from_utf8_lossy(body.bytes()).into();
-                match serde_json::from_slice(body.bytes()).unwrap_or_else(|_| text()) {
+                let text = String::from_utf8_lossy(body.bytes());
+                match serde_json::from_str(&quote_long_integers(&text)).unwrap_or_else(|_| text.into()) {
                     result if self.console.is_json() => self
                         .console
                         .object(&json!({ "job_id": job_id, "result": result })),

@@ -7,6 +7,7 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::ports::calls::CallView;
 use anthill_text::humanize::count_with_noun;
+use anthill_text::long_integer::quote_long_integers;
 use axum::body::Body;
 use axum::http::Method;
 use futures::{StreamExt as _, stream};
@@ -228,7 +229,7 @@ async fn policy_notice(api: &Api, approved: &Value) -> Option<String> {
 
 /// Parses a JSON object that a person has typed.
 pub(crate) fn parse_object(text: &str, what: &str) -> Result<Value, UserError> {
-    let parsed = serde_json::from_str(text).map(Value::Object);
+    let parsed = serde_json::from_str(&quote_long_integers(text)).map(Value::Object);
     parsed.map_err(|error| invalid_request(format!("invalid {what}: expected a JSON object ({error})")))
 }
 

@@ -10,6 +10,7 @@ pub mod escape;
 pub mod fold;
 pub mod humanize;
 pub mod line;
+pub mod long_integer;
 pub mod name;
 pub mod network;
 pub mod overlap;

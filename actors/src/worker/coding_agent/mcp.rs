@@ -4,6 +4,7 @@ use agent_client_protocol_schema::Error;
 use anthill_contracts::job::protocol::{ProgramMessage, RuntimeMessage, ToolCallRequest};
 use anthill_contracts::job::wait::DELEGATE;
 use anthill_contracts::ports::program::EndpointResponse;
+use anthill_text::long_integer::quote_long_integers;
 use serde_json::{Map, Value, json};
 
 use super::connection::{RpcMessage, rpc_response};
@@ -29,7 +30,7 @@ impl AgentRun {
             method,
             mut params,
             ..
-        }) = serde_json::from_slice(body)
+        }) = serde_json::from_str(&quote_long_integers(&String::from_utf8_lossy(body)))
         else {
             return Ok(EndpointResponse::Json(
                 if body.is_empty() { 405 } else { 400 },

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::spec::JobSpec;
+use anthill_text::long_integer::quote_long_integers;
 use clap::Subcommand;
 use serde_json::{Map, Value, json};
 
@@ -45,11 +46,12 @@ pub(super) fn run(
         draft,
     } = command;
     let usage = |message: String| UserError::new(&codes::USAGE, message);
-    let given: Map<String, Value> = serde_json::from_str(&arguments).map_err(|error| {
-        usage(format!(
-            "invalid arguments: expected a JSON object such as '{{\"order\": 7}}' ({error})"
-        ))
-    })?;
+    let given: Map<String, Value> =
+        serde_json::from_str(&quote_long_integers(&arguments)).map_err(|error| {
+            usage(format!(
+                "invalid arguments: expected a JSON object such as '{{\"order\": 7}}' ({error})"
+            ))
+        })?;
     let roles = bundles::open(&bundle)?;
     let tools = &roles.bundle().tools;
     if !tools.contains_key(&tool) {

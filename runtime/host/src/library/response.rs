@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use anthill_bundle::Contract;
 use anthill_text::line::shorten;
+use anthill_text::long_integer::quote_long_integers;
 use schemars::JsonSchema;
 use serde_json::Value;
 
@@ -60,7 +61,8 @@ impl ResponseSchema {
             .strip_prefix("```")
             .and_then(|rest| rest.strip_suffix("```"));
         let json = fenced.map_or(text, |block| block.trim_start_matches("json"));
-        let mut value: Value = serde_json::from_str(json).map_err(|error| unfit(error.to_string()))?;
+        let mut value: Value =
+            serde_json::from_str(&quote_long_integers(json)).map_err(|error| unfit(error.to_string()))?;
         let contract = Contract::new("response", Arc::clone(&self.schema))?;
         contract.drop_nulls(&mut value);
         match contract.violations(&value).into_iter().next() {

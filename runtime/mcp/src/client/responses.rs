@@ -1,5 +1,8 @@
 //! Lenient parsing of malformed responses. rmcp would skip them, and their calls would wait for the timeout.
 
+use std::borrow::Cow;
+
+use anthill_text::long_integer::quote_long_integers;
 use anthill_text::surrogate::replace_lone_surrogates;
 use rmcp::ErrorData;
 use rmcp::model::{RequestId, ServerJsonRpcMessage, ServerResult};
@@ -17,6 +20,18 @@ pub(super) const fn response_id(message: &ServerJsonRpcMessage) -> Option<&Reque
     }
 }
 
+/// Rewrites what `serde_json` would reject or round. Only results are searched for long integers, because a schema may
+/// have one as a limit.
+fn prepare(text: &str) -> Cow<'_, str> {
+    let text = replace_lone_surrogates(text);
+    if text.contains("\"structuredContent\"")
+        && let Cow::Owned(exact) = quote_long_integers(&text)
+    {
+        return Cow::Owned(exact);
+    }
+    text
+}
+
 /// Parses text that is exactly one message. A response is accepted only for one of the `pending` requests.
 pub(super) fn parse_message(text: &str, pending: &[RequestId]) -> Option<ServerJsonRpcMessage> {
     let is_sound = |message: &ServerJsonRpcMessage| match message {
@@ -29,7 +44,7 @@ pub(super) fn parse_message(text: &str, pending: &[RequestId]) -> Option<ServerJ
         }
         _ => true,
     };
-    let text = &*replace_lone_surrogates(text);
+    let text = &*prepare(text);
     serde_json::from_str(text)
         .ok()
         .filter(is_sound)
@@ -39,7 +54,7 @@ pub(super) fn parse_message(text: &str, pending: &[RequestId]) -> Option<ServerJ
 /// Finds responses, including batched and multi-line ones, in text that also has other output. If a response
 /// lacks a request ID, every `pending` request without a response of its own is failed.
 pub(super) fn salvage(text: &str, pending: &[RequestId]) -> Vec<ServerJsonRpcMessage> {
-    let mut text = &*replace_lone_surrogates(text);
+    let mut text = &*prepare(text);
     let mut found = Vec::new();
     let mut problem = None;
     while let Some(start) = text.find('{') {

@@ -1,5 +1,6 @@
 //! Converts the result of a call to text. Images become `data:` URLs or placeholders, and audio a placeholder.
 
+use anthill_text::long_integer::quote_long_integers;
 use serde_json::Value;
 
 /// Returns the result's content, followed by its structured content if the two differ. The structured content
@@ -61,7 +62,8 @@ pub(super) fn inline_attachments(result: &mut Value) {
 }
 
 fn matches_text(value: &Value, text: &str) -> bool {
-    value == text || serde_json::from_str::<Value>(text).is_ok_and(|parsed| parsed == *value)
+    value == text
+        || serde_json::from_str::<Value>(&quote_long_integers(text)).is_ok_and(|parsed| parsed == *value)
 }
 
 fn block_texts(content: &Value) -> Vec<String> {

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use anthill_contracts::ports::model::{Message, ModelRequest};
 use anthill_contracts::ports::tool::{ToolCall, ToolSpec};
+use anthill_text::long_integer::quote_long_integers;
 use serde_json::{Map, Value};
 
 use super::failure::AttemptFailure;
@@ -323,9 +324,9 @@ fn parse_arguments(args: &str) -> Value {
     if text.is_empty() {
         return Value::Object(Map::new());
     }
-    match serde_json::from_str(text) {
+    match serde_json::from_str(&quote_long_integers(text)) {
         // The object may be double-encoded.
-        Ok(Value::String(inner)) => match serde_json::from_str(&inner) {
+        Ok(Value::String(inner)) => match serde_json::from_str(&quote_long_integers(&inner)) {
             Ok(object @ Value::Object(_)) => object,
             _ => Value::String(inner),
         },

@@ -1,6 +1,7 @@
 //! Code shared by the three protocols: parts of request bodies, and the assembly of responses from events.
 
 use anthill_contracts::ports::model::{Image, RawReply, StopReason};
+use anthill_text::long_integer::quote_long_integers;
 use serde_json::{Value, json};
 
 use super::calls::{CALLS_MAX, RawCall, ToolCallAssembler};
@@ -239,7 +240,7 @@ pub(crate) fn event_json(event: &SseEvent) -> Result<Option<Value>, AttemptFailu
     if data.is_empty() && !is_error {
         return Ok(None);
     }
-    match serde_json::from_str::<Value>(data) {
+    match serde_json::from_str::<Value>(&quote_long_integers(data)) {
         Ok(Value::Null) if !is_error => Ok(None),
         Ok(value) => match ProviderErrorBody::from_value(&value, is_error) {
             Some(said) => Err(AttemptFailure::from_inline_error(&said)),

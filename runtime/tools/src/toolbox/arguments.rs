@@ -2,7 +2,9 @@
 
 use std::sync::OnceLock;
 
+use anthill_text::long_integer;
 use jsonschema::Validator;
+use jsonschema::error::ValidationErrorKind;
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde::de::DeserializeOwned;
@@ -55,7 +57,14 @@ impl ArgumentSchema {
 pub(super) fn describe_violations(validator: &Validator, given: &Value) -> Option<String> {
     let errors = validator.iter_errors(given).take(VIOLATIONS_MAX);
     let flaws: Vec<String> = errors
-        .map(|error| format_violation(&error.instance_path().to_string(), &error.to_string()))
+        .map(|error| {
+            let is_of_type = matches!(
+                error.kind(),
+                ValidationErrorKind::Type { .. } | ValidationErrorKind::AnyOf { .. }
+            );
+            let advice = long_integer::advice_for(error.instance().as_str().filter(|_| is_of_type));
+            format_violation(&error.instance_path().to_string(), &format!("{error}{advice}"))
+        })
         .collect();
     (!flaws.is_empty()).then(|| flaws.join("; "))
 }

@@ -18,6 +18,7 @@ use anthill_contracts::ports::tool::{
     BundleTool, McpClient, ToolCall, ToolContext, ToolFunctions, ToolOutput, ToolRun, WriteOutcome,
 };
 use anthill_contracts::secret::Vault;
+use anthill_text::long_integer::quote_long_integers;
 use anthill_text::network::NetworkRules;
 use jsonschema::Validator;
 use serde_json::Value;
@@ -146,7 +147,7 @@ impl BundleToolRunner {
         let Some(schema) = &tool.result else {
             return Ok(text);
         };
-        let flaws = match serde_json::from_str(&text) {
+        let flaws = match serde_json::from_str(&quote_long_integers(&text)) {
             Ok(value) => self.violations(schema, &value),
             Err(error) => Some(format!("expected JSON ({error})")),
         };

@@ -136,7 +136,10 @@ def call(function: Callable[..., Any], arguments: dict[str, Any]) -> Any:
         if parameter.annotation in (int, "int") and isinstance(
             arguments.get(name), float
         ):
-            arguments[name] = int(arguments[name])
+            # Via its digits, because `int(1e23)` is 99999999999999991611392.
+            from decimal import Decimal
+
+            arguments[name] = int(Decimal(repr(arguments[name])))
     return function(**arguments)
 
 

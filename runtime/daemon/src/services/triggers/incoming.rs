@@ -16,6 +16,7 @@ use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::WorkScope;
 use anthill_contracts::ports::services::ServiceProvider;
 use anthill_contracts::secret::Vault;
+use anthill_text::long_integer::quote_long_integers;
 use axum::Json;
 use axum::body::{self, Body, Bytes, HttpBody as _};
 use axum::extract::Request;
@@ -226,7 +227,8 @@ async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, UserError> {
 
 /// Returns the string or number at a JSON pointer.
 fn label_at(payload: &[u8], pointer: &str) -> Option<String> {
-    match serde_json::from_slice::<Value>(payload).ok()?.pointer(pointer)? {
+    let json = quote_long_integers(str::from_utf8(payload).ok()?);
+    match serde_json::from_str::<Value>(&json).ok()?.pointer(pointer)? {
         Value::String(text) if !text.is_empty() => Some(text.clone()),
         Value::Number(number) => Some(number.to_string()),
         _ => None,
@@ -288,4 +290,15 @@ fn unavailable(name: &str, problem: &str) -> UserError {
         &codes::SERVER_BUSY,
         "the trigger's job cannot be started now; the daemon's log has the reason",
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_label_keeps_the_digits_of_a_long_integer() {
+        let label = label_at(br#"{"id": 89014103211118510720}"#, "/id");
+        assert_eq!(label.as_deref(), Some("89014103211118510720"));
+    }
 }

@@ -18,6 +18,17 @@ fn read(text: &str) -> String {
 }
 
 #[test]
+fn a_long_integer_in_a_result_keeps_its_digits() {
+    let result = GOOD.replace(
+        "\"content\"",
+        r#""structuredContent":{"sim":89014103211118510720},"content""#,
+    );
+    for text in [format!("[{result}]"), result] {
+        assert!(read(&text).contains(r#""89014103211118510720""#), "{text}");
+    }
+}
+
+#[test]
 fn a_response_is_read_or_fails_its_request() {
     for text in [
         format!("working {{...{GOOD} done"),

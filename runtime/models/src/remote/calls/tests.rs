@@ -179,6 +179,10 @@ fn arguments_are_accepted_in_every_form() {
     check(a(), a());
     check(json!(A), a());
     check(json!(json!(A).to_string()), a());
+    let long = r#"{"sim": 89014103211118510720}"#;
+    for args in [json!(long), json!(json!(long).to_string())] {
+        check(args, json!({ "sim": "89014103211118510720" }));
+    }
     check(json!(null), json!({}));
     check(json!("null"), json!({}));
     check(json!(" "), json!({}));

@@ -1,0 +1,94 @@
+//! Integers beyond 64 bits in JSON, such as the number of a SIM card. `serde_json` would round them to floats.
+
+use std::borrow::Cow;
+
+/// The advice that follows a schema's objection to a quoted integer. Without it, a model may drop digits to make it fit.
+const ADVICE: &str =
+    " (it has too many digits for an integer: do not shorten it; it must be declared as a string)";
+
+/// Whether the text is an integer whose digits would change when it is parsed.
+///
+/// JavaScript writes floats below 1e21 without an exponent. Those keep their digits, so they do not count.
+fn would_be_rounded(text: &str) -> bool {
+    let digits = text.strip_prefix('-').unwrap_or(text);
+    let is_integer = !digits.starts_with('0') && digits.bytes().all(|byte| byte.is_ascii_digit());
+    let fits = || text.parse::<i64>().is_ok() || text.parse::<u64>().is_ok();
+    is_integer && !fits() && text.parse::<f64>().is_ok_and(|float| float.to_string() != text)
+}
+
+/// Turns each integer that parsing would round into a string, so that it keeps its digits.
+pub fn quote_long_integers(json: &str) -> Cow<'_, str> {
+    let mut quoted = String::new();
+    let mut copied = 0;
+    let mut is_in_string = false;
+    let mut at = 0;
+    while let Some(byte) = json.as_bytes().get(at) {
+        let start = at;
+        at += 1;
+        match byte {
+            b'"' => is_in_string = !is_in_string,
+            b'\\' => at += 1,
+            b'-' | b'0'..=b'9' if !is_in_string => {
+                let rest = json[at..].bytes();
+                at += rest.take_while(|byte| b"0123456789.eE+-".contains(byte)).count();
+                if would_be_rounded(&json[start..at]) {
+                    quoted.extend([&json[copied..start], "\"", &json[start..at], "\""]);
+                    copied = at;
+                }
+            }
+            _ => {}
+        }
+    }
+    if copied == 0 {
+        Cow::Borrowed(json)
+    } else {
+        Cow::Owned(quoted + &json[copied..])
+    }
+}
+
+/// Returns what to add to a schema's objection to a value, given its text if it is a string.
+pub fn advice_for(string: Option<&str>) -> &'static str {
+    if string.is_some_and(would_be_rounded) {
+        ADVICE
+    } else {
+        ""
+    }
+}
+
+#[cfg(test)]
+mod fuzz;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_integers_that_would_be_rounded_are_quoted() {
+        for long in [
+            "89014103211118510720",
+            "18446744073709551616",
+            "-9223372036854775809",
+            &"7".repeat(400),
+        ] {
+            let json = format!(r#"{{"é\\": [{long},{long}], "b": "\"{long}"}}"#);
+            let expected = format!(r#"{{"é\\": ["{long}","{long}"], "b": "\"{long}"}}"#);
+            assert_eq!(quote_long_integers(&json), expected);
+            assert_eq!(advice_for(Some(long)), ADVICE);
+        }
+        for kept in [
+            "18446744073709551615",
+            "-9223372036854775808",
+            "123450000000000000000",
+            "6.022e23",
+            "0.89014103211118510720",
+            "89014103211118510720.5",
+            "89014103211118510720e-3",
+            "-",
+            "\\é1",
+            "",
+        ] {
+            assert_eq!(quote_long_integers(kept), kept);
+            assert_eq!(advice_for(Some(kept)), "");
+        }
+    }
+}
