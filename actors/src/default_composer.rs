@@ -13,6 +13,7 @@ use anthill_contracts::ports::native::{
     ValidatedAnswer,
 };
 use anthill_contracts::ports::sources::InputSources;
+use anthill_text::long_integer;
 use serde_json::{Map, Value, json};
 
 /// The `PromptMaterial` kind for a table row, and also the key that holds the row in the material's data. A row is not stored
@@ -159,7 +160,7 @@ fn item_piece(item: &MapItem) -> PromptPiece {
 /// Converts another agent's output to a piece, as structured data if it is valid JSON.
 fn output_piece(output: &Blob) -> PromptPiece {
     let text = String::from_utf8_lossy(output.bytes()).trim().to_owned();
-    let data = serde_json::from_slice(output.bytes());
+    let data = long_integer::parse(output.bytes());
     PromptPiece {
         data: data.unwrap_or_else(|_| Value::from(text.as_str())),
         text,

@@ -10,6 +10,7 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::job::artifact::{ArtifactVersion, encode_body};
 use anthill_contracts::job::bundle::TEXT;
 use anthill_contracts::ports::tool::canonical_json;
+use anthill_text::long_integer;
 use serde_json::{Map, Value};
 use similar::{DiffableStr as _, MergeResolution, TextMerge};
 
@@ -61,7 +62,7 @@ pub(crate) fn merge(
     if base == newest {
         return MergeOutcome::Merged(proposed.to_vec());
     }
-    let values = [base, newest, proposed].map(serde_json::from_slice::<Value>);
+    let values = [base, newest, proposed].map(long_integer::parse);
     let texts = match &values {
         [Ok(base), Ok(newest), Ok(proposed)] => {
             [base, newest, proposed].map(|value| format!("{value:#}").replace("\\n", "\n"))

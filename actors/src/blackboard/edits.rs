@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use anthill_bundle::contract::Contract;
 use anthill_contracts::job::artifact::encode_body;
+use anthill_text::long_integer;
 use serde_json::{Value, json};
 
 /// Maximum size of an artifact that is edited through tools.
@@ -96,7 +97,7 @@ impl ArtifactText<'_> {
             self.validate(String::from_utf8_lossy(&encode_body(&document)).into_owned())
         };
         // Text such as `42` may parse as JSON by accident, so also try it as a string.
-        match serde_json::from_str(entry) {
+        match long_integer::parse(entry.as_bytes()) {
             Ok(value) => with(document.clone(), value)
                 .or_else(|problem| with(document.take(), entry.into()).or(Err(problem))),
             Err(error) => with(document, entry.into()).map_err(|problem| {
@@ -138,7 +139,7 @@ impl ArtifactText<'_> {
 }
 
 fn parse_json(text: &str) -> Result<Value, String> {
-    serde_json::from_str(text)
+    long_integer::parse(text.as_bytes())
         .map_err(|error| format!("nothing was changed: the artifact must be JSON: {error}"))
 }
 
@@ -155,4 +156,24 @@ fn sole_list_pointer(document: &Value) -> Option<String> {
     let mut lists = document.as_object()?.iter().filter(|(_, value)| value.is_array());
     let (name, _) = lists.next()?;
     lists.next().is_none().then(|| format!("/{name}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn appending_keeps_the_digits_of_long_integers() {
+        let artifact = ArtifactText {
+            name: "cards",
+            version: 1,
+            text: "[89014103211118510720]",
+            schema: Some(&Arc::new(json!({ "type": "array" }))),
+        };
+        let text = artifact
+            .with_entry(&json!(r#"{"sim": 89014103211118510721}"#), None)
+            .expect("it is appended");
+        let expected = json!(["89014103211118510720", { "sim": "89014103211118510721" }]);
+        assert_eq!(text.as_bytes(), encode_body(&expected));
+    }
 }

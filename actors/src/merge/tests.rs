@@ -71,6 +71,16 @@ fn changes_to_different_lines_are_merged() {
 }
 
 #[test]
+fn a_long_integer_keeps_its_digits() {
+    let side = |a: u8, b: u8| format!(r#"{{"a": {a}, "b": {b}, "sim": 89014103211118510720}}"#);
+    let expected = json!({ "a": 1, "b": 2, "sim": "89014103211118510720" });
+    assert_eq!(
+        merged(JSON, [&side(0, 0), &side(1, 0), &side(0, 2)]),
+        MergeOutcome::Merged(encode_body(&expected))
+    );
+}
+
+#[test]
 fn fields_are_merged_by_their_names() {
     let sides = [
         json!({"kept": 1, "gone": 1, "list": [1]}),

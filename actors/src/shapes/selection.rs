@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::job::shape::{Debate, LAST_LINE, Selector, Width};
 use anthill_contracts::ports::tool::canonical_json;
+use anthill_text::long_integer;
 use serde_json::Value;
 
 /// The maximum score, which is also used for an unscored answer.
@@ -171,7 +172,7 @@ pub fn next_for_debate(debate: &Debate, statements: &[Attempt], tokens: &[u64]) 
 pub fn comparison_key(answer: &Value, compare: Option<&str>) -> Digest {
     let parsed = answer
         .as_str()
-        .and_then(|text| serde_json::from_str::<Value>(&content_lines(text).join("\n")).ok());
+        .and_then(|text| long_integer::parse(content_lines(text).join("\n").as_bytes()).ok());
     let part = match (compare, answer) {
         (Some(LAST_LINE), Value::String(text)) => last_line(text).map(Value::from),
         (Some(pointer), _) => parsed.as_ref().unwrap_or(answer).pointer(pointer).cloned(),

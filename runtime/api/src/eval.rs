@@ -18,6 +18,7 @@ use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::workspace::WorkspaceSpec;
 use anthill_contracts::ports::services::JobReads;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
+use anthill_text::long_integer;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -207,7 +208,7 @@ async fn scan_journal(jobs: &dyn JobReads, job_id: JobId) -> Result<EvalJournalS
 pub fn result_value(body: &[u8]) -> Value {
     // Text such as `12` is valid JSON too, but must remain a string.
     let begins_data = matches!(body.trim_ascii_start().first(), Some(b'{' | b'['));
-    let data = begins_data.then(|| serde_json::from_slice(body).ok()).flatten();
+    let data = begins_data.then(|| long_integer::parse(body).ok()).flatten();
     data.unwrap_or_else(|| Value::from(String::from_utf8_lossy(body).trim()))
 }
 

@@ -1,7 +1,10 @@
 //! The route of the MCP server. It shares authentication, limits and redaction with all other routes.
 
+use std::borrow::Cow;
+
 use anthill_contracts::ports::identity::CallerRole;
 use anthill_contracts::ports::services::CallerServices;
+use anthill_text::long_integer::quote_long_integers;
 use axum::Extension;
 use axum::body;
 use axum::extract::Request;
@@ -9,9 +12,10 @@ use axum::response::Response;
 use futures::future::BoxFuture;
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
+use http::request::Parts;
 use serde_json::{Map, Value};
 
-use crate::extract::CallerSession;
+use crate::extract::{CallerSession, InBytes};
 use crate::problem::Problem;
 use crate::route::{JSON_BYTES_MAX, Route};
 
@@ -44,9 +48,14 @@ pub(crate) fn routes() -> Vec<Route> {
 async fn respond(
     session: CallerSession,
     Extension(server): Extension<McpServer>,
-    request: Request,
+    head: Parts,
+    InBytes(bytes): InBytes,
 ) -> Response {
-    let response = server(session.services, request).await;
+    let exact = match str::from_utf8(&bytes).map(quote_long_integers) {
+        Ok(Cow::Owned(exact)) => exact.into(),
+        _ => bytes.into(),
+    };
+    let response = server(session.services, Request::from_parts(head, exact)).await;
     let status = response.status();
     let kind = response.headers().get(CONTENT_TYPE);
     if !status.is_client_error() || kind.is_some_and(|kind| kind == "application/json") {

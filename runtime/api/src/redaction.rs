@@ -12,6 +12,7 @@ use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::job::rows::BatchResults;
 use anthill_contracts::job::table::TableCell;
 use anthill_contracts::ports::services::PrivatePath;
+use anthill_text::long_integer;
 use axum::body::{self, Body, Bytes};
 use axum::extract::Request;
 use axum::middleware::Next;
@@ -177,7 +178,7 @@ fn redact_json(json: &str, paths: &[PrivatePath], origin: TextOrigin) -> Option<
         return None;
     }
     // A document that is nested too deeply to parse is filtered as text.
-    let Ok(mut value) = serde_json::from_str(json) else {
+    let Ok(mut value) = long_integer::parse(json.as_bytes()) else {
         return as_text;
     };
     redact_value(&mut value, paths, origin).then(|| value.to_string())

@@ -5,6 +5,7 @@ use anthill_contracts::job::artifact::encode_body;
 use anthill_contracts::job::bundle::{JSON, RoleInput, RoleRunner, RoleSpec, TEXT};
 use anthill_contracts::ports::native::{AnswerError, NativeRole, TaskView};
 use anthill_contracts::ports::sources::InputSources;
+use anthill_text::long_integer;
 use serde_json::Value;
 
 /// The registered name of the native role. A bundle that needs it gets a role of the same name.
@@ -15,7 +16,7 @@ pub struct Join;
 
 impl NativeRole for Join {
     fn work(&self, task: &TaskView, _: &dyn InputSources) -> Result<Vec<u8>, AnswerError> {
-        let value = |output: &Blob| match serde_json::from_slice(output.bytes()) {
+        let value = |output: &Blob| match long_integer::parse(output.bytes()) {
             Ok(value @ (Value::Object(_) | Value::Array(_))) => Some(value),
             Ok(_) | Err(_) => None,
         };

@@ -8,6 +8,8 @@ mod field;
 use std::iter::once;
 
 use anthill_contracts::job::table::TableCell;
+use anthill_text::long_integer;
+use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use self::field::{Field, is_typo, strip_punctuation};
@@ -112,8 +114,12 @@ fn parse<'a>(fields: &'a [Field<'a>], answer: &str) -> Result<Vec<Statement<'a>>
         let named = split_name(fields, start)?;
         let field = named.and_then(|(field, _)| field);
         let value = named.map_or(start, |(_, value)| value);
-        let mut json = serde_json::Deserializer::from_str(value).into_iter::<Value>();
-        let quoted = json.next().and_then(Result::ok);
+        let mut json = serde_json::Deserializer::from_str(value).into_iter::<IgnoredAny>();
+        let quoted = json.next().and_then(|valid| {
+            valid
+                .and_then(|_| long_integer::parse(&value.as_bytes()[..json.byte_offset()]))
+                .ok()
+        });
         if let Some(quoted) = quoted.filter(|_| named.is_some() && value.starts_with(['"', '[', '{'])) {
             let end = start.len() - value.len() + json.byte_offset();
             let text = field.map_or_else(

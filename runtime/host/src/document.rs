@@ -8,6 +8,7 @@ use std::path::Path;
 use anthill_bundle::parse_file::{self, FileSyntax};
 use anthill_contracts::codes::Code;
 use anthill_contracts::fault::UserError;
+use anthill_text::long_integer::quote_long_integers;
 use serde::de::DeserializeOwned;
 
 use crate::read_file;
@@ -19,7 +20,7 @@ pub const BYTES_MAX: u64 = 1024 * 1024;
 pub fn load<T: DeserializeOwned>(path: &Path, unreadable: &'static Code) -> Result<T, UserError> {
     let text = read_file::text(path, BYTES_MAX).map_err(|error| error.to_user_error(path, unreadable))?;
     let parsed = match FileSyntax::detect(path, &text) {
-        FileSyntax::Json => parse_file::parse_json(&text),
+        FileSyntax::Json => parse_file::parse_json(&quote_long_integers(&text)),
         _ => parse_file::parse_toml(&text),
     };
     parsed.map_err(|error| error.in_file(&path.display().to_string()))

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::services::CallerServices;
+use anthill_text::long_integer::quote_long_integers;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
@@ -22,6 +23,7 @@ use rmcp::service::{RequestContext, ServerInitializeError};
 use rmcp::transport::streamable_http_server::session::never::NeverSessionManager;
 use rmcp::transport::{StreamableHttpServerConfig, StreamableHttpService};
 use rmcp::{ErrorData, RoleServer, ServerHandler, ServiceExt as _};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream};
 
 pub mod client;
 mod tools;
@@ -31,6 +33,8 @@ const INSTRUCTIONS: &str = "Call `recall` before a task. Its lessons are advice 
 
 /// The origins of browser requests that are accepted.
 const ORIGINS: [&str; 3] = ["http://localhost:*", "http://127.0.0.1:*", "http://[::1]:*"];
+
+const PIPE_BYTES: usize = 64 * 1024;
 
 /// Opens the caller's services for one tool call.
 pub type ConnectServices =
@@ -92,8 +96,10 @@ impl ServerHandler for McpServerHandler {
 
 /// Serves one client on standard input and output, until it closes the input.
 pub async fn serve_stdio(connect: ConnectServices, paths: PathBase) -> Result<(), UserError> {
+    let (input, pipe) = tokio::io::duplex(PIPE_BYTES);
+    tokio::spawn(forward_input(pipe));
     match (McpServerHandler { connect, paths })
-        .serve(rmcp::transport::stdio())
+        .serve((input, tokio::io::stdout()))
         .await
     {
         Ok(running) => match running.waiting().await {
@@ -106,6 +112,18 @@ pub async fn serve_stdio(connect: ConnectServices, paths: PathBase) -> Result<()
             format!("expected an MCP client on standard input: {error}"),
         )),
     }
+}
+
+/// Copies standard input to `pipe` with long integers as strings, because the transport would round them.
+async fn forward_input(mut pipe: DuplexStream) -> std::io::Result<()> {
+    let mut lines = BufReader::new(tokio::io::stdin()).split(b'\n');
+    while let Some(mut line) = lines.next_segment().await? {
+        line.push(b'\n');
+        let exact = str::from_utf8(&line).map(quote_long_integers);
+        pipe.write_all(exact.as_deref().map_or(&line, str::as_bytes))
+            .await?;
+    }
+    Ok(())
 }
 
 /// Responds to one HTTP request of an authenticated caller. There are no sessions, so any node can take any request.

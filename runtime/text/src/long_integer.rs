@@ -2,6 +2,9 @@
 
 use std::borrow::Cow;
 
+use serde::de::IgnoredAny;
+use serde_json::Value;
+
 /// The advice that follows a schema's objection to a quoted integer. Without it, a model may drop digits to make it fit.
 const ADVICE: &str =
     " (it has too many digits for an integer: do not shorten it; it must be declared as a string)";
@@ -9,7 +12,7 @@ const ADVICE: &str =
 /// Whether the text is an integer whose digits would change when it is parsed.
 ///
 /// JavaScript writes floats below 1e21 without an exponent. Those keep their digits, so they do not count.
-fn would_be_rounded(text: &str) -> bool {
+pub fn would_be_rounded(text: &str) -> bool {
     let digits = text.strip_prefix('-').unwrap_or(text);
     let is_integer = !digits.starts_with('0') && digits.bytes().all(|byte| byte.is_ascii_digit());
     let fits = || text.parse::<i64>().is_ok() || text.parse::<u64>().is_ok();
@@ -46,6 +49,18 @@ pub fn quote_long_integers(json: &str) -> Cow<'_, str> {
     }
 }
 
+/// Parses a user's or an agent's JSON, with its long integers as strings. Use it for any value that is compared, shown or
+/// written again.
+pub fn parse(json: &[u8]) -> serde_json::Result<Value> {
+    match str::from_utf8(json).map(quote_long_integers) {
+        // An error must have its position in the original.
+        Ok(Cow::Owned(exact)) => {
+            serde_json::from_slice::<IgnoredAny>(json).and_then(|_| serde_json::from_str(&exact))
+        }
+        _ => serde_json::from_slice(json),
+    }
+}
+
 /// Returns what to add to a schema's objection to a value, given its text if it is a string.
 pub fn advice_for(string: Option<&str>) -> &'static str {
     if string.is_some_and(would_be_rounded) {
@@ -74,6 +89,10 @@ mod tests {
             let expected = format!(r#"{{"é\\": ["{long}","{long}"], "b": "\"{long}"}}"#);
             assert_eq!(quote_long_integers(&json), expected);
             assert_eq!(advice_for(Some(long)), ADVICE);
+            assert_eq!(parse(long.as_bytes()).ok(), Some(long.into()));
+            let invalid = format!("[{long}, x]");
+            let column = parse(invalid.as_bytes()).map_err(|error| error.column());
+            assert_eq!(column, Err(long.len() + 4));
         }
         for kept in [
             "18446744073709551615",

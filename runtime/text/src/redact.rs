@@ -13,6 +13,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use serde_json::Value;
 
+use crate::long_integer;
+
 mod unescape;
 
 /// Shorter values are not treated as secrets, because they would match everywhere.
@@ -188,8 +190,8 @@ impl Redactor {
 
     /// Redacts the strings and numbers of a JSON text individually, so that it remains valid.
     fn redact_json(&self, text: &str, found: &[SecretMatch]) -> Option<String> {
-        let mut value = serde_json::from_str::<Value>(text).ok()?;
-        if value.is_number() {
+        let mut value = long_integer::parse(text.as_bytes()).ok()?;
+        if value.is_number() || long_integer::would_be_rounded(text.trim()) {
             // Treat a bare number as plain text.
             return None;
         }
@@ -200,7 +202,7 @@ impl Redactor {
         let is_changed = found.iter().any(|found| is_more(&found));
         if is_changed {
             let changed = self.replace_matches(found.iter().filter(is_more), text, "\"");
-            value = serde_json::from_slice(&changed).ok()?;
+            value = long_integer::parse(&changed).ok()?;
         }
         (self.redact_value(&mut value) || is_changed).then(|| value.to_string())
     }

@@ -6,6 +6,7 @@ use std::process::{Child, Command, Stdio};
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::counterparts::{environment, missing};
+use anthill_kit::http::Reply;
 use anthill_kit::served::Served;
 use serde_json::{Value, json};
 
@@ -164,11 +165,15 @@ impl Session {
 
     fn ask(&mut self, method: &str, params: &Value) -> Value {
         let request = json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
+        self.send(&request.to_string())["result"]["structuredContent"].take()
+    }
+
+    fn send(&mut self, request: &str) -> Value {
         writeln!(self.0.stdin.as_mut().expect("a pipe"), "{request}").expect("it listens");
         let mut line = String::new();
         let mut output = BufReader::new(self.0.stdout.as_mut().expect("a pipe"));
         output.read_line(&mut line).expect("it responds");
-        serde_json::from_str::<Value>(&line).expect("JSON")["result"]["structuredContent"].take()
+        serde_json::from_str(&line).expect("JSON")
     }
 
     fn recall(&mut self) -> String {
@@ -183,6 +188,29 @@ impl Session {
         drop(self.0.stdin.take());
         assert!(self.0.wait().expect("it ends").success());
     }
+}
+
+#[test]
+fn a_long_integer_keeps_its_digits_over_both_transports() {
+    let request =
+        r#"{"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": {"name": 89014103211118510721}}"#;
+    let served = Served::start("");
+    let headers = format!(
+        "Authorization: Bearer {}\r\nContent-Type: application/json\r\nAccept: application/json, text/event-stream\r\n",
+        served.admin_key
+    );
+    let place = workplace();
+    let mut session = Session::start(&place);
+    for reply in [
+        session.send(request),
+        Reply::of(&served.http, ("POST", "/mcp"), (&headers, request)).json(),
+    ] {
+        assert_eq!(
+            reply["error"]["message"], "unknown tool `89014103211118510721`",
+            "{reply}"
+        );
+    }
+    session.end();
 }
 
 #[test]

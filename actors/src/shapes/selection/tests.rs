@@ -93,6 +93,11 @@ fn answers_agree_despite_their_form() {
         Some("/n")
     ));
     assert!(!agree(json!("4.1"), json!("41"), None));
+    assert!(!agree(
+        json!("[89014103211118510720]"),
+        json!("[89014103211118510721]"),
+        None
+    ));
     assert!(!agree(json!({ "a": 1 }), json!({ "a": 2 }), Some("/missing")));
 }
 

@@ -1,6 +1,7 @@
 //! The values that one output field allows, as people spell them.
 
 use anthill_contracts::job::table::TableCell;
+use anthill_text::long_integer;
 use serde_json::Value;
 
 use crate::parse_file::nearest;
@@ -94,7 +95,7 @@ impl<'a> Field<'a> {
     /// Returns the allowed value or number that `text` spells. Returns `None` for a free field.
     pub(super) fn read(&self, text: &str) -> Option<Value> {
         if self.is_number() {
-            return serde_json::from_str(text).ok().filter(Value::is_number);
+            return long_integer::parse(text.as_bytes()).ok().filter(Value::is_number);
         }
         self.choice(text)
             .filter(|_| !self.is_free())
@@ -148,6 +149,7 @@ impl<'a> Field<'a> {
             self.has_choice_in(prose) || self.kind == "boolean" && mentions_any("yes no")
         } else if let Ok(number) = prose.trim().parse::<f64>() {
             (self.kind == "number" || number.fract() == 0.0)
+                && !long_integer::would_be_rounded(prose.trim())
                 && self.schema["minimum"].as_f64().is_none_or(|min| number >= min)
                 && self.schema["maximum"].as_f64().is_none_or(|max| number <= max)
         } else {
@@ -174,7 +176,11 @@ impl<'a> Field<'a> {
                     .get(key)
                     .map_or_default(|limit| format!(" {word} {limit}"))
             });
-            format!("a {whole}number{}", limits.concat())
+            format!(
+                "a {whole}number{}{}",
+                limits.concat(),
+                long_integer::advice_for(Some(text))
+            )
         } else {
             let hint =
                 nearest(text, choices.iter().copied()).map(|choice| format!("; did you mean `{choice}`?"));

@@ -14,6 +14,7 @@ use anthill_contracts::job::posted_versions::{JournalCursor, PostedVersion};
 use anthill_contracts::job::run::JobUpdate;
 use anthill_contracts::ports::services::JobReads;
 use anthill_contracts::ports::store::{ALL_ROWS, ArtifactRow, TaskRow};
+use anthill_text::long_integer;
 use futures::StreamExt as _;
 use serde_json::{Value, json};
 use similar::{ChangeTag, TextDiff};
@@ -376,13 +377,13 @@ async fn show(
 
 /// Parses a blob as JSON, falling back to a string.
 fn body_to_json(body: &Blob) -> Value {
-    serde_json::from_slice(body.bytes())
+    long_integer::parse(body.bytes())
         .unwrap_or_else(|_| String::from_utf8_lossy(body.bytes()).into_owned().into())
 }
 
 /// Formats a blob for reading and for line diffs. JSON is pretty-printed.
 fn pretty_text(body: &Blob) -> String {
-    serde_json::from_slice::<Value>(body.bytes())
+    long_integer::parse(body.bytes())
         .and_then(|value| serde_json::to_string_pretty(&value))
         .map_or_else(
             |_| String::from_utf8_lossy(body.bytes()).into_owned(),

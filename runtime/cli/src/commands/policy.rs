@@ -11,6 +11,7 @@ use anthill_contracts::job::call::PolicyDecision;
 use anthill_contracts::ports::policy::PolicyRuling;
 use anthill_contracts::ports::tool::EffectClass;
 use anthill_host::policy::{self, Author, CaseUsage, Explanation, PolicyCase, PolicyFile, RuleResult};
+use anthill_text::long_integer::quote_long_integers;
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
@@ -408,7 +409,8 @@ fn usage_error(message: &str) -> UserError {
 }
 
 fn parse_object(text: &str) -> Result<Map<String, Value>, String> {
-    serde_json::from_str(text).map_err(|error| format!("expected a JSON object: {error}"))
+    serde_json::from_str(&quote_long_integers(text))
+        .map_err(|error| format!("expected a JSON object: {error}"))
 }
 
 fn parse_effect_class(text: &str) -> Result<EffectClass, serde_json::Error> {

@@ -38,6 +38,16 @@ fn secret_is_redacted_in_every_form() {
 }
 
 #[test]
+fn a_long_integer_beside_a_secret_keeps_its_digits() {
+    let redactor = Redactor::new([("KEY", "s3cr3t-key"), ("CARD", "89014103211118510999")]);
+    assert_eq!(
+        redactor.redact(r#"["s3cr3t-key", 89014103211118510720, 89014103211118510999]"#),
+        r#"["[KEY]","89014103211118510720","[CARD]"]"#
+    );
+    assert_eq!(redactor.redact("89014103211118510999"), "[CARD]");
+}
+
+#[test]
 fn text_without_secrets_is_unchanged() {
     let text = "The answer is 42, and s3cr3t alone says nothing.";
     assert!(matches!(redactor().redact(text), Cow::Borrowed(same) if same == text));

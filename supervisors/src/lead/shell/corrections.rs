@@ -8,6 +8,7 @@ use anthill_bundle::right_answer;
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::rows::OutputField;
 use anthill_contracts::ports::store::Memo;
+use anthill_text::long_integer;
 use serde_json::Value;
 
 use crate::lead::machine::MemoLookup;
@@ -54,7 +55,7 @@ impl Corrections {
 
 /// Sets the corrected fields of a result. Text takes the type of the value that it replaces.
 fn apply(values: Vec<(String, Value)>, fields: &[OutputField], earlier: &[u8]) -> Option<Vec<u8>> {
-    let mut result: Value = serde_json::from_slice(earlier).unwrap_or_default();
+    let mut result = long_integer::parse(earlier).unwrap_or_default();
     for (name, corrected) in values {
         let text = corrected
             .as_str()
@@ -68,7 +69,7 @@ fn apply(values: Vec<(String, Value)>, fields: &[OutputField], earlier: &[u8]) -
             Value::Null if text.is_empty() => Value::Null,
             Value::String(_) | Value::Null => Value::String(text),
             Value::Bool(_) => Value::Bool(text.to_lowercase().parse().ok()?),
-            _ => serde_json::from_str(&text).ok()?,
+            _ => long_integer::parse(text.as_bytes()).ok()?,
         };
     }
     serde_json::to_vec(&result).ok()

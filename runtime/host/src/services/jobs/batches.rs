@@ -12,6 +12,7 @@ use anthill_contracts::job::rows::{
 use anthill_contracts::job::table::{TableCell, TableRow, invalid_table};
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::store::{ALL_ROWS, TaskRow};
+use anthill_text::long_integer;
 use serde_json::Value;
 
 use super::tenant_scope::{TenantScope, VisibleJob};
@@ -114,7 +115,7 @@ async fn batch_tasks(
 
 fn output_cells(output: &Blob, fields: &[OutputField]) -> Vec<TableCell> {
     let text = String::from_utf8_lossy(output.bytes());
-    let value: Value = serde_json::from_str(&text).unwrap_or_default();
+    let value = long_integer::parse(text.as_bytes()).unwrap_or_default();
     fields
         .iter()
         .map(|field| match &field.key {

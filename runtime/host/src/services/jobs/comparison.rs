@@ -7,6 +7,7 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::bundle::{Bundle, BundleRef};
 use anthill_contracts::job::comparison::{ComparisonAspect, JobComparison};
 use anthill_contracts::ports::store::{JobRow, StoreError};
+use anthill_text::long_integer;
 use serde_json::Value;
 use summary::{ComparisonSummary, ComparisonSummaryBuilder};
 
@@ -70,7 +71,7 @@ fn result_lines(result: &Blob) -> Vec<String> {
     if result.bytes().len() > RESULT_BYTES_MAX {
         return vec![result.digest().to_string()];
     }
-    let text = match serde_json::from_slice(result.bytes()) {
+    let text = match long_integer::parse(result.bytes()) {
         Ok(Value::String(text)) => text,
         Ok(value) => format!("{value:#}"),
         Err(_) => String::from_utf8_lossy(result.bytes()).into_owned(),

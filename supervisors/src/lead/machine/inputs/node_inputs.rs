@@ -8,6 +8,7 @@ use anthill_actors::shapes::selection::{Attempt, comparison_key, group_answers};
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::job::event::RenderedQuestion;
 use anthill_contracts::job::plan::{ITEMS_MAX, MapItem, PlanCondition};
+use anthill_text::long_integer;
 use serde_json::Value;
 
 pub use question::{QuestionDraft, QuestionSubject};
@@ -124,7 +125,7 @@ impl OutputRef {
         if self.is_text {
             return text();
         }
-        serde_json::from_slice(bytes).unwrap_or_else(|_| text())
+        long_integer::parse(bytes).unwrap_or_else(|_| text())
     }
 }
 
