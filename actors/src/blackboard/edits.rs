@@ -133,7 +133,7 @@ impl ArtifactText<'_> {
                 violation.detail,
                 self.schema_hint()
             )),
-            None => Ok(text),
+            None => Ok(long_integer::quote_long_integers(&text).into_owned()),
         }
     }
 }
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn appending_keeps_the_digits_of_long_integers() {
+    fn changes_keep_the_digits_of_long_integers() {
         let artifact = ArtifactText {
             name: "cards",
             version: 1,
@@ -175,5 +175,9 @@ mod tests {
             .expect("it is appended");
         let expected = json!(["89014103211118510720", { "sim": "89014103211118510721" }]);
         assert_eq!(text.as_bytes(), encode_body(&expected));
+        assert_eq!(
+            artifact.with_edit(1, "720", "722").as_deref(),
+            Ok(r#"["89014103211118510722"]"#)
+        );
     }
 }

@@ -16,7 +16,7 @@ use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::native::PromptMaterial;
 use anthill_contracts::ports::program::{Process, ProcessEvent, ProgramExit, ProgramInput};
 use anthill_contracts::ports::tool::ToolSpec;
-use anthill_text::long_integer::quote_long_integers;
+use anthill_text::long_integer::{self, quote_long_integers};
 use futures::future::BoxFuture;
 use serde_json::{Map, Value};
 
@@ -93,9 +93,7 @@ async fn load_values(
 ) -> Result<BTreeMap<String, Value>, AgentFailure> {
     let bodies = load_outputs(ports, made.values().map(|made| made.body)).await?;
     let values = made.iter().zip(bodies).map(|((node, made), body)| {
-        let read = serde_json::from_slice(body.bytes())
-            .ok()
-            .filter(|_| !made.is_text);
+        let read = long_integer::parse(body.bytes()).ok().filter(|_| !made.is_text);
         let text = || String::from_utf8_lossy(body.bytes()).trim().into();
         (node.clone(), read.unwrap_or_else(text))
     });

@@ -5,6 +5,7 @@
 //!
 //! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 
+use std::io::{self, BufRead as _, Read as _, Write as _};
 use std::sync::Arc;
 
 use anthill_contracts::codes;
@@ -23,7 +24,7 @@ use rmcp::service::{RequestContext, ServerInitializeError};
 use rmcp::transport::streamable_http_server::session::never::NeverSessionManager;
 use rmcp::transport::{StreamableHttpServerConfig, StreamableHttpService};
 use rmcp::{ErrorData, RoleServer, ServerHandler, ServiceExt as _};
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream};
+use tokio::net::unix::pipe;
 
 pub mod client;
 mod tools;
@@ -34,7 +35,8 @@ const INSTRUCTIONS: &str = "Call `recall` before a task. Its lessons are advice 
 /// The origins of browser requests that are accepted.
 const ORIGINS: [&str; 3] = ["http://localhost:*", "http://127.0.0.1:*", "http://[::1]:*"];
 
-const PIPE_BYTES: usize = 64 * 1024;
+/// The most that is buffered of one line. The transport drops lines of half this length.
+const LINE_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
 /// Opens the caller's services for one tool call.
 pub type ConnectServices =
@@ -96,8 +98,7 @@ impl ServerHandler for McpServerHandler {
 
 /// Serves one client on standard input and output, until it closes the input.
 pub async fn serve_stdio(connect: ConnectServices, paths: PathBase) -> Result<(), UserError> {
-    let (input, pipe) = tokio::io::duplex(PIPE_BYTES);
-    tokio::spawn(forward_input(pipe));
+    let input = exact_input().map_err(|error| UserError::new(&codes::DEFECT, error))?;
     match (McpServerHandler { connect, paths })
         .serve((input, tokio::io::stdout()))
         .await
@@ -114,16 +115,28 @@ pub async fn serve_stdio(connect: ConnectServices, paths: PathBase) -> Result<()
     }
 }
 
-/// Copies standard input to `pipe` with long integers as strings, because the transport would round them.
-async fn forward_input(mut pipe: DuplexStream) -> std::io::Result<()> {
-    let mut lines = BufReader::new(tokio::io::stdin()).split(b'\n');
-    while let Some(mut line) = lines.next_segment().await? {
-        line.push(b'\n');
-        let exact = str::from_utf8(&line).map(quote_long_integers);
-        pipe.write_all(exact.as_deref().map_or(&line, str::as_bytes))
-            .await?;
-    }
-    Ok(())
+/// Returns standard input with long integers as strings, because the transport would round them. A thread reads it, because a
+/// pending Tokio read would block the runtime's shutdown.
+fn exact_input() -> io::Result<pipe::Receiver> {
+    let (reader, mut writer) = io::pipe()?;
+    let forward = move || -> io::Result<()> {
+        let mut line = Vec::new();
+        while io::stdin()
+            .lock()
+            .take(LINE_BYTES_MAX)
+            .read_until(b'\n', &mut line)?
+            > 0
+        {
+            let exact = str::from_utf8(&line).map(quote_long_integers);
+            writer.write_all(exact.as_deref().map_or(&line, str::as_bytes))?;
+            line.clear();
+        }
+        Ok(())
+    };
+    std::thread::Builder::new()
+        .name("anthill-input".to_owned())
+        .spawn(forward)?;
+    pipe::Receiver::from_owned_fd(reader.into())
 }
 
 /// Responds to one HTTP request of an authenticated caller. There are no sessions, so any node can take any request.

@@ -15,6 +15,9 @@ const REJECTED: u64 = 400;
 /// An amount that the shop accepts with a response that is no JSON.
 const GARBLED: u64 = 200;
 
+/// An amount for which the shop returns an integer beyond 64 bits.
+const LONG: u64 = 64;
+
 /// An amount that the shop never responds to.
 const HANGS: u64 = 408;
 
@@ -42,6 +45,7 @@ impl Shop {
         let server = ModelServer::start(|call| match call.body()["amount"].as_u64() {
             Some(REJECTED) => Response::json(400, &json!("too much")),
             Some(GARBLED) => Response::status(200, "text/plain", "OK"),
+            Some(LONG) => Response::status(200, "application/json", r#"{"amount": 89014103211118510721}"#),
             Some(HANGS) => Response::raw("").then_pause(WAIT_MAX),
             _ => Response::json(200, &json!({ "amount": 100 + call.number() })),
         });
@@ -214,6 +218,24 @@ fn model_write_is_deduplicated_and_its_task_never_reused() {
 
     place.run(run).ok();
     assert_eq!(received(&shop.server), ["reserve 5", "reserve 5"]);
+}
+
+#[test]
+fn an_undo_gets_all_digits_of_a_long_integer() {
+    let plan = [
+        "on_failure = \"compensate\"\n".to_owned(),
+        tool_node("first", "reserve", LONG, ""),
+        tool_node("last", "reserve", REJECTED, "after = [\"first\"]"),
+    ];
+    let shop = Shop::new(&plan.concat());
+    let sum = json!({ "type": "object", "properties": { "amount": { "type": ["number", "string"] } } });
+    shop.place.write("shop/contracts/sum.json", sum.to_string());
+    let run = shop.place.run(["run", "job.toml"]);
+    assert_eq!(
+        received(&shop.server),
+        ["reserve 64", "reserve 400", r#"release "89014103211118510721""#],
+        "{run:?}"
+    );
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! executes it. No budget is spent on a plan that has not passed validation.
 
 use std::borrow::Cow;
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -398,30 +399,40 @@ impl Constant {
     fn matches(&self, value: &Value) -> bool {
         match (self, value) {
             (Self::Truth(truth), Value::Bool(value)) => truth == value,
-            (Self::Number(number), Value::Number(value)) => {
-                number == value || number.as_f64() == value.as_f64()
-            }
+            (Self::Number(number), value) => compare_number(value, number) == Some(Ordering::Equal),
             (Self::Text(text), Value::String(value)) => text == value,
             _ => false,
         }
     }
 }
 
+/// Compares a value with a number, exactly if both are integers. An integer beyond 64 bits arrives as a string.
+fn compare_number(value: &Value, number: &Number) -> Option<Ordering> {
+    let is_long = |text: &str| {
+        text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-')
+            && text.parse::<i64>().is_err()
+            && text.parse::<u64>().is_err()
+    };
+    let float = match value {
+        Value::Number(value) if let (Some(value), Some(number)) = (value.as_i128(), number.as_i128()) => {
+            return Some(value.cmp(&number));
+        }
+        Value::String(text) if is_long(text) => text.parse().ok()?,
+        value => value.as_f64()?,
+    };
+    float.partial_cmp(&number.as_f64()?)
+}
+
 impl PlanCondition {
     /// Whether the condition holds for a node's `output`.
     pub fn holds(&self, output: &Value) -> bool {
         let value = output.pointer(self.at.as_deref().unwrap_or_default());
-        let number = value.and_then(Value::as_f64);
         let is = |constant: &Constant| value.is_some_and(|value| constant.matches(value));
-        let beyond = |limit: &Number, fits: fn(f64, f64) -> bool| {
-            number
-                .zip(limit.as_f64())
-                .is_some_and(|(value, limit)| fits(value, limit))
-        };
+        let order = |limit: &Number| compare_number(value?, limit);
         self.is.as_ref().is_none_or(is)
             && !self.not.as_ref().is_some_and(is)
-            && (self.above.as_ref()).is_none_or(|limit| beyond(limit, |value, limit| value > limit))
-            && (self.below.as_ref()).is_none_or(|limit| beyond(limit, |value, limit| value < limit))
+            && (self.above.as_ref()).is_none_or(|limit| order(limit) == Some(Ordering::Greater))
+            && (self.below.as_ref()).is_none_or(|limit| order(limit) == Some(Ordering::Less))
     }
 
     /// Returns the number of comparisons that are set. A valid condition has exactly one.

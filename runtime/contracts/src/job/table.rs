@@ -143,6 +143,11 @@ impl TableCell {
                     }
                     // The comma in `1,000` separates thousands, so it is not the integer 1.
                     Some(Value::Number(number)) if !number.is_f64() && theirs.ends_with(",000") => false,
+                    Some(Value::Number(_))
+                        if let (Ok(own), Ok(theirs)) = (own.parse::<i128>(), theirs.parse::<i128>()) =>
+                    {
+                        own == theirs
+                    }
                     Some(Value::Number(number)) => number.as_f64() == theirs.replace(',', ".").parse().ok(),
                     value => value.is_some() && value == json(&theirs),
                 }
@@ -300,3 +305,16 @@ impl BatchBuilder {
 // Former names, for backward compatibility.
 #[doc(hidden)]
 pub use self::{BatchBuilder as Batches, TableCell as Cell, invalid_table as invalid};
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn integers_agree_only_in_all_digits() {
+        let cell = TableCell::from(Value::from(1_234_567_890_123_456_789_i64));
+        let agrees = |text: &str| cell.agrees_with(&TableCell::Text(text.to_owned()));
+        assert!(agrees("01234567890123456789"));
+        assert!(!agrees("1234567890123456788"));
+    }
+}

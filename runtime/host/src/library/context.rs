@@ -268,7 +268,7 @@ fn decode_result<T: DeserializeOwned>(name: &str, message: RuntimeMessage, is_js
         return Err(response_error(message));
     };
     let decoded = if is_json {
-        serde_json::from_str(&text)
+        outcome::decode_json(&text)
     } else {
         outcome::decode(&text)
     };

@@ -4,6 +4,7 @@ use std::any::Any;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 
+use anthill_text::long_integer::quote_long_integers;
 use futures::FutureExt as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -40,7 +41,12 @@ pub(super) async fn run_to_json<T: Serialize>(work: impl Future<Output = Result<
 
 /// Decodes a result as JSON, falling back to a plain string.
 pub(super) fn decode<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
-    serde_json::from_str(text).or_else(|error| serde_json::from_value(text.into()).map_err(|_| error))
+    decode_json(text).or_else(|error| serde_json::from_value(text.into()).map_err(|_| error))
+}
+
+/// Decodes JSON. A long integer becomes a string, unless `T` needs a number there, such as a `u128`.
+pub(super) fn decode_json<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
+    serde_json::from_str(&quote_long_integers(text)).or_else(|_| serde_json::from_str(text))
 }
 
 /// Returns the message of a panic.
@@ -60,4 +66,19 @@ pub(super) fn error_message(error: &Error) -> String {
         }
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::decode;
+
+    #[test]
+    fn a_long_integer_keeps_its_digits() {
+        let sim = 89_014_103_211_118_510_721_u128;
+        let json = format!("[{sim}]");
+        assert_eq!(decode(&json).ok(), Some([sim]));
+        assert_eq!(decode(&json).ok(), Some([Value::from(sim.to_string())]));
+    }
 }

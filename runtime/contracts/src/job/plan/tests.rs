@@ -40,6 +40,18 @@ fn conditions_compare_values_with_constants() {
 }
 
 #[test]
+fn conditions_compare_large_integers() {
+    let id = 1_234_567_890_123_456_789_i64;
+    let holds =
+        |key: &str, constant: i64, value: Value| condition(json!({"of": "a", key: constant})).holds(&value);
+    assert!(holds("is", id, json!(id)) && !holds("is", id, json!(id - 1)));
+    assert!(holds("above", id, json!(id + 1)));
+    assert!(holds("above", id, json!("123456789012345678901")));
+    assert!(holds("below", 0, json!("-123456789012345678901")));
+    assert!(!holds("above", 0, json!("12")) && !holds("below", 0, json!("-")));
+}
+
+#[test]
 fn elements_become_items_without_losing_data() {
     let cases = [
         (json!("Rome"), "Rome", None),
