@@ -14,7 +14,7 @@ from agents.editor import ApplyPatchOperationType
 from agents.models import _openai_shared
 from agents.run import AgentRunner
 from agents.run_internal import agent_runner_helpers, run_loop, turn_preparation
-from agents.run_internal.tool_execution import _FunctionToolBatchExecutor, normalize_shell_output
+from agents.run_internal.tool_execution import _FunctionToolBatchExecutor
 from agents.tool import maybe_invoke_function_tool_failure_error_function, set_function_tool_failure_error_function
 from agents.tool_context import ToolContext
 from agents.tracing.provider import DefaultTraceProvider
@@ -150,7 +150,8 @@ class _Host:
         step = self._tools.step(self._tool.name, request.data.call_id, present(**asdict(request.data.action)))
         value = await self._run(step, request.ctx_wrapper, execute)
         if isinstance(value, dict) and value.keys() == asdict(agents.ShellResult([])).keys():
-            return replace(agents.ShellResult(**value), output=list(map(normalize_shell_output, value["output"])))
+            output = [run_loop.normalize_shell_output(part) for part in value["output"]]
+            return replace(agents.ShellResult(**value), output=output)
         return value
 
     async def _edit(self, operation: agents.ApplyPatchOperation) -> Any:
