@@ -401,7 +401,7 @@ class TestShellAndPatchTools:
 
 INTERNALS = {
     "pydantic-ai": ("pydantic_ai.durable_exec:BaseDurabilityCapability", "_tool_run_context_scope"),
-    "openai-agents": ("agents.run_internal.run_loop", "get_model"),
+    "openai-agents": ("agents.run_internal.turn_preparation", "get_model"),
     "langchain": ("langgraph.prebuilt:ToolNode", "_execute_tool_async"),
 }
 

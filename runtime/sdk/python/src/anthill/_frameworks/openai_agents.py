@@ -4,6 +4,7 @@ import asyncio
 import copy
 import inspect
 import json
+import sys
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
 from typing import Any
@@ -13,7 +14,7 @@ from agents import FunctionTool, ModelBehaviorError, OpenAIChatCompletionsModel,
 from agents.editor import ApplyPatchOperationType
 from agents.models import _openai_shared
 from agents.run import AgentRunner
-from agents.run_internal import agent_runner_helpers, run_loop, turn_preparation
+from agents.run_internal import run_loop, turn_preparation
 from agents.run_internal.tool_execution import _FunctionToolBatchExecutor
 from agents.tool import maybe_invoke_function_tool_failure_error_function, set_function_tool_failure_error_function
 from agents.tool_context import ToolContext
@@ -88,8 +89,11 @@ def _run(tools: Tools, original: Any, *args: Any, **kwargs: Any) -> Any:
     return original(*args, **kwargs)
 
 
-for _module in turn_preparation, run_loop, agent_runner_helpers:
-    hook(_module, "get_model")(_get_model)
+# The modules that import this function differ between versions. Through a missed one, model calls would go unrecorded.
+_original_get_model = turn_preparation.get_model
+for _name, _module in list(sys.modules.items()):
+    if _name.startswith("agents.") and getattr(_module, "__dict__", {}).get("get_model") is _original_get_model:
+        hook(_module, "get_model")(_get_model)
 for _name in "run", "run_streamed":
     hook(AgentRunner, _name)(_run)
     entry(AgentRunner, _name, lambda runner, starting_agent, *_, **__: owner_of(starting_agent))
