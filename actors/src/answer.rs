@@ -34,6 +34,7 @@ pub fn parse_answer(text: &str, contract: &Contract) -> Result<Value, Vec<Violat
     }
     let mut found = objects(text);
     for value in &mut found.values {
+        contract.restore_floats(value);
         contract.drop_nulls(value);
     }
     let fits = |value: &Value| contract.is_valid(value);
@@ -67,6 +68,7 @@ pub(crate) fn list_violation(text: &str, contract: &Contract) -> Option<Violatio
         .rev()
         .take(listed)
         .filter_map(|mut value| {
+            contract.restore_floats(&mut value);
             contract.drop_nulls(&mut value);
             contract.is_valid(&value).then_some(value)
         });

@@ -684,7 +684,7 @@ impl WorkerBehavior {
         value: Value,
     ) -> Result<Vec<u8>, AnswerError> {
         // A plain-text program also writes JSON output as text.
-        let value = match (&value, &inputs.role.spec.run) {
+        let mut value = match (&value, &inputs.role.spec.run) {
             (Value::String(text), _) if ports.roles.bundle().is_coding_agent(&inputs.role.name) => {
                 let contract = inputs.role.contract(false);
                 let parsed = contract.map(|contract| answer::parse_answer(text, contract));
@@ -701,6 +701,9 @@ impl WorkerBehavior {
             }
             _ => value,
         };
+        if let Some(contract) = inputs.role.contract(false) {
+            contract.restore_floats(&mut value);
+        }
         let writes = |tool: &str| ports.roles.tool(tool).is_some_and(|tool| !tool.only_reads());
         let violations = match inputs.role.contract(false) {
             // The write has already taken effect, so accept any result.

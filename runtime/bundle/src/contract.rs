@@ -8,8 +8,8 @@ use anthill_contracts::job::prompts::PromptVersion;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::{AnswerSchema, LessonsAnswer, estimate_tokens};
 use anthill_text::long_integer;
-use jsonschema::error::ValidationErrorKind;
-use jsonschema::{ValidationError, Validator};
+use jsonschema::error::{TypeKind, ValidationErrorKind};
+use jsonschema::{JsonType, ValidationError, Validator};
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde_json::Value;
@@ -131,6 +131,21 @@ impl Contract {
         }
     }
 
+    /// Turns long integers, which arrive as strings, back into floats where the schema asks for a `number` and no digit
+    /// changes.
+    pub fn restore_floats(&self, value: &mut Value) {
+        let Some(validator) = self.validator().ok().filter(|_| has_quoted_float(value)) else {
+            return;
+        };
+        let errors = validator.iter_errors(value);
+        let floats: Vec<(String, f64)> = errors.flat_map(|error| rejected_floats(&error)).collect();
+        for (place, float) in floats {
+            if let Some(quoted) = value.pointer_mut(&place) {
+                *quoted = float.into();
+            }
+        }
+    }
+
     /// Returns whether a value satisfies the contract.
     pub fn is_valid(&self, value: &Value) -> bool {
         self.validator()
@@ -198,6 +213,35 @@ fn rejected_nulls(error: &ValidationError<'_>) -> Option<Vec<String>> {
             Some(nulls?.concat())
         }),
         _ => None,
+    }
+}
+
+fn has_quoted_float(value: &Value) -> bool {
+    match value {
+        Value::String(text) => long_integer::as_float(text).is_some(),
+        Value::Array(items) => items.iter().any(has_quoted_float),
+        Value::Object(fields) => fields.values().any(has_quoted_float),
+        _ => false,
+    }
+}
+
+/// Returns the paths and values of the quoted floats that an error rejects because they are not of type `number`.
+fn rejected_floats(error: &ValidationError<'_>) -> Vec<(String, f64)> {
+    match error.kind() {
+        ValidationErrorKind::Type { kind } => {
+            let wants_number = match kind {
+                TypeKind::Single(one) => *one == JsonType::Number,
+                TypeKind::Multiple(all) => all.contains(JsonType::Number),
+            };
+            let text = error.instance().as_str().filter(|_| wants_number);
+            let float = text.and_then(long_integer::as_float);
+            Vec::from_iter(float.map(|float| (error.instance_path().to_string(), float)))
+        }
+        ValidationErrorKind::AnyOf { context: forms }
+        | ValidationErrorKind::OneOfNotValid { context: forms } => {
+            forms.iter().flatten().flat_map(rejected_floats).collect()
+        }
+        _ => Vec::new(),
     }
 }
 

@@ -1,13 +1,19 @@
 //! Integers beyond 64 bits keep their digits, or are rejected.
 
+use anthill_kit::cli::Workplace;
+use anthill_kit::cluster::Cluster;
 use anthill_kit::model_server::{ModelServer, Protocol, ToolAsk};
+use anthill_kit::postgres::Postgres;
+use anthill_kit::wait::wait_for;
 use serde_json::json;
 
 use super::programs::has_python;
 use crate::cli::workplace;
+use crate::erasure::{approval, approve};
 use crate::servers::assert_has;
 
-const SIM: &str = "89014103211118510720";
+/// A float prints these very digits, so only its length marks it as an integer.
+const SIM: &str = "89014103211118510000";
 
 #[test]
 fn a_tables_answer_is_exact_or_fails() {
@@ -17,11 +23,19 @@ fn a_tables_answer_is_exact_or_fails() {
     let run = |kind: &str| {
         let role = format!("---\nanthill:\n  fields:\n    sim: {kind}\n---\nFind it: {{{{ text }}}}\n");
         place.write("sim.md", role);
-        let command = format!("run sim.md --rows sims.csv --model scripted/sim.toml --strict --out {kind}");
+        let out = if kind.starts_with('[') { "choice" } else { kind };
+        let command = format!("run sim.md --rows sims.csv --model scripted/sim.toml --strict --out {out}");
         place.run(command.split(' '))
     };
     run("string").ok();
     assert_has(&place.read("string/sim.csv"), &[&format!(",{SIM},succeeded")]);
+    run(&format!("[{SIM}, 89014103211118510001]")).ok();
+    assert_has(&place.read("choice/sim.csv"), &[&format!(",{SIM},succeeded")]);
+    run("number").ok();
+    assert_has(
+        &place.read("number/sim.csv"),
+        &[",8.901410321111851e+19,succeeded"],
+    );
     let failed = run("integer");
     assert_ne!(failed.exit(), Some(0));
     assert_has(&(failed.stdout() + &failed.stderr()), &["too many digits"]);
@@ -42,8 +56,6 @@ fn a_tool_gets_and_returns_exact_digits_or_is_not_called() {
     let attempt = |tool: &str, n: &str| place.run(["tool", "try", "b", tool, &format!(r#"{{"n": {n}}}"#)]);
     assert_has(&attempt("text", SIM).ok(), &[SIM]);
     assert_has(&attempt("number", SIM).stderr(), &["too many digits"]);
-    let round = format!("1{}", "0".repeat(23));
-    assert_has(&attempt("number", &round).ok(), &["1e+23"]);
 
     let server = ModelServer::start(|call| {
         let args = format!(r#"{{"n": {SIM}}}"#);
@@ -88,4 +100,66 @@ fn a_programs_result_keeps_its_digits() {
         let result: serde_json::Value = serde_json::from_str(&place.read("out/b.json")).expect("JSON");
         assert_eq!(result, json!({ "sim": SIM }));
     }
+}
+
+#[test]
+fn a_chats_team_keeps_the_digits_across_an_approval_and_a_failover() {
+    let Some(postgres) = Postgres::start() else { return };
+    let server = ModelServer::start(|call| {
+        let is_clerk = call.system().contains("You activate cards.");
+        let (name, args) = if is_clerk {
+            ("activate", format!(r#"{{"sim": {SIM}}}"#))
+        } else {
+            ("delegate", r#"{"task": "Activate it."}"#.to_owned())
+        };
+        match call.tool_outcomes().pop() {
+            Some((_, outcome)) if is_clerk => call.says(format!(
+                r#"{{"sim": {SIM}, "is_exact": {}}}"#,
+                outcome.contains(SIM)
+            )),
+            Some((_, outcome)) => call.says(outcome),
+            None => call.asks(&[ToolAsk {
+                id: name,
+                name,
+                args: &args,
+            }]),
+        }
+    });
+    let place = workplace();
+    place.write(
+        "b/lead.md",
+        "---\nanthill:\n  delegates: [clerk]\n---\nYou delegate.\n",
+    );
+    let clerk =
+        "description: Activates.\ntools: [activate]\nanthill:\n  fields: {sim: string, is_exact: boolean}";
+    place.write("b/clerk.md", format!("---\n{clerk}\n---\nYou activate cards.\n"));
+    let tool = "description = 'Activates.'\neffect = 'irreversible'\nprogram = ['cat']\n\
+                arguments = { type = 'object', properties.sim.type = 'string' }";
+    place.write("b/tools/activate.toml", tool);
+    let tables = format!(
+        "[policy]\nself_approval = true\n[serve]\nbundles.b = '{}'",
+        place.path("b").display()
+    );
+    let config = server.config(Protocol::Openai, &tables);
+    let mut cluster = Cluster::start(&postgres.database(), 1, &config);
+    let job = json!({ "name": "b", "bundle": "b", "model": "fake/m" });
+    let message = json!({ "text": "Activate my card.", "settings": { "job": job } });
+    let sent = cluster[0].admin(("POST", "/v1/conversations/k/messages"), Some(&message));
+    assert_eq!(sent.status, 200, "{}", sent.text());
+    assert_has(&approval(&cluster[0]).to_string(), &[SIM]);
+
+    cluster.add(Workplace::default(), &config);
+    cluster[0].kill();
+    approve(&cluster[1]);
+    let reply = wait_for("a reply", || {
+        let entries = cluster[1]
+            .admin(("GET", "/v1/conversations/k/entries"), None)
+            .json();
+        let reply = entries["rows"]
+            .as_array()?
+            .iter()
+            .find(|entry| entry["kind"] == "reply")?;
+        Some(reply["text"].as_str().unwrap_or_default().replace(' ', ""))
+    });
+    assert_has(&reply, &[&format!(r#""sim":"{SIM}""#), r#""is_exact":true"#]);
 }

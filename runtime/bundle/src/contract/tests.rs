@@ -64,3 +64,27 @@ fn no_value_fits_a_lazy_contract_with_an_invalid_schema() {
             .starts_with("invalid JSON Schema")
     );
 }
+
+#[test]
+fn only_a_number_field_gets_its_float_back() {
+    let round = "100000000000000000000";
+    let restored = |schema: Value, text: &str| {
+        let contract = Contract::new("sample", Arc::new(json!({ "items": schema }))).expect("a schema");
+        let mut value = json!([text]);
+        contract.restore_floats(&mut value);
+        value[0].take()
+    };
+    let number = json!({ "type": "number" });
+    let optional = json!({ "anyOf": [number, { "type": "null" }] });
+    for schema in [number.clone(), optional, json!({ "type": ["number", "null"] })] {
+        assert_eq!(restored(schema, round), 1e20);
+    }
+    for kind in [
+        json!("integer"),
+        json!(["integer", "null"]),
+        json!(["number", "string"]),
+    ] {
+        assert_eq!(restored(json!({ "type": kind }), round), round);
+    }
+    assert_eq!(restored(number, "100000000000000000001"), "100000000000000000001");
+}

@@ -95,11 +95,16 @@ impl<'a> Field<'a> {
     /// Returns the allowed value or number that `text` spells. Returns `None` for a free field.
     pub(super) fn read(&self, text: &str) -> Option<Value> {
         if self.is_number() {
-            return long_integer::parse(text.as_bytes()).ok().filter(Value::is_number);
+            let number = long_integer::parse(text.as_bytes()).ok().filter(Value::is_number);
+            return number.or_else(|| self.long_float(text).map(Value::from));
         }
         self.choice(text)
             .filter(|_| !self.is_free())
             .map(TableCell::value)
+    }
+
+    fn long_float(&self, text: &str) -> Option<f64> {
+        long_integer::as_float(text.trim()).filter(|_| self.kind == "number")
     }
 
     fn is_left_empty(&self, text: &str) -> bool {
@@ -115,9 +120,9 @@ impl<'a> Field<'a> {
                 Err(self.reject(text))
             };
         }
-        let items: Vec<TableCell> = match (self.kind, serde_json::from_str::<Vec<Value>>(text)) {
-            ("array", Ok(items)) => items.into_iter().map(TableCell::from).collect(),
-            ("array", Err(_)) if self.choice(text).is_none() => text
+        let items: Vec<TableCell> = match (self.kind, long_integer::parse(text.as_bytes())) {
+            ("array", Ok(Value::Array(items))) => items.into_iter().map(TableCell::from).collect(),
+            ("array", _) if self.choice(text).is_none() => text
                 .split_terminator([',', ';', '|'])
                 .map(|item| TableCell::Text(item.to_owned()))
                 .collect(),
@@ -149,7 +154,7 @@ impl<'a> Field<'a> {
             self.has_choice_in(prose) || self.kind == "boolean" && mentions_any("yes no")
         } else if let Ok(number) = prose.trim().parse::<f64>() {
             (self.kind == "number" || number.fract() == 0.0)
-                && !long_integer::would_be_rounded(prose.trim())
+                && (!long_integer::would_be_rounded(prose.trim()) || self.long_float(prose).is_some())
                 && self.schema["minimum"].as_f64().is_none_or(|min| number >= min)
                 && self.schema["maximum"].as_f64().is_none_or(|max| number <= max)
         } else {

@@ -214,14 +214,22 @@ fn a_correction_is_read_whole_or_not_at_all() {
 
 #[test]
 fn a_long_integer_is_exact_or_rejected() {
-    let properties = json!({ "sim": { "type": "integer" }, "sims": { "type": "array" } });
+    let properties =
+        json!({ "sim": { "type": "integer" }, "sims": { "type": "array" }, "mass": { "type": "number" } });
     judge(
         &properties,
-        &["sim: 18446744073709551615"],
-        &[("sim: 89014103211118510721", "too many digits")],
+        &["sim: 18446744073709551615", "mass: 89014103211118510000"],
+        &[
+            ("sim: 89014103211118510000", "too many digits"),
+            ("mass: 89014103211118510721", "too many digits"),
+        ],
     );
     let read = |text| values(&object(&properties), text);
     assert_eq!(read("sim: 89014103211118510721"), None);
+    assert_eq!(
+        read("mass: 100000000000000000000"),
+        Some(vec![("mass".to_owned(), json!(1e20))])
+    );
     assert_eq!(
         read("sims: [89014103211118510721]"),
         Some(vec![("sims".to_owned(), json!(r#"["89014103211118510721"]"#))])

@@ -613,3 +613,14 @@ def test_a_read_that_keeps_failing_pauses_its_job(client, run):
     outage.clear()
     client.resume(job)
     assert client.result(job, through_pauses=True) == "rows"
+
+
+def test_a_long_integer_keeps_its_digits(client, run):
+    sim = 89014103211118510000
+
+    def handler(task):
+        args = {"n": sim, "more": [{"n": -sim}, str(sim)]}
+        assert task.step("twice", lambda n, more: [n * 2, more], args) == [sim * 2, args["more"]]
+        return {"sim": sim, "mass": 1e20}
+
+    assert json.loads(client.result(run(handler, work=ONCE))) == {"sim": str(sim), "mass": 1e20}

@@ -1,6 +1,6 @@
 import { randomUUID } from "node:crypto";
 import type * as api from "./api.js";
-import { backOff, Connection, isTransient, retry, type ConnectionOptions } from "./connection.js";
+import { backOff, Connection, isTransient, retry, toJson, type ConnectionOptions } from "./connection.js";
 import { AnthillError } from "./errors.js";
 
 type Query = Record<string, string | number | undefined>;
@@ -84,7 +84,7 @@ export class Client {
   readonly conversations = {
     /** Sends a message, and returns its number. */
     send: async (key: string, text: string, { id = randomUUID(), ifBusy, settings }: api.MessageOptions = {}) => {
-      const body = JSON.stringify({ text, id, if_busy: ifBusy, settings });
+      const body = toJson({ text, id, if_busy: ifBusy, settings });
       return (await retry(() => this.#connection.json<api.ConversationEntry>(path`/conversations/${key}/messages`, { body }), fewTimes)).seq;
     },
 
@@ -151,7 +151,7 @@ export class Client {
   }
 
   #post<T>(route: string, body: object, key: string = randomUUID()): Promise<T> {
-    return retry(() => this.#connection.json<T>(route, { body: JSON.stringify(body), headers: { "idempotency-key": key } }), fewTimes);
+    return retry(() => this.#connection.json<T>(route, { body: toJson(body), headers: { "idempotency-key": key } }), fewTimes);
   }
 
   async *#rows<T>(route: string, cursor: string, filter: Query): AsyncGenerator<T> {

@@ -27,6 +27,15 @@ export interface RequestOptions {
 export const USER_AGENT = "anthill-sdk";
 const LOOPBACK = /^(localhost|127(\.\d+){3}|\[::1\])$/;
 
+/** Like `JSON.stringify`, but a number beyond 64 bits gets an exponent. The daemon would read its plain digits as an ID, and make them a string. */
+export function toJson(body: object): string {
+  const json = JSON.stringify(body);
+  if (!/\d{19}/.test(json)) return json;
+  const exact = JSON as typeof JSON & { rawJSON(text: string): unknown };
+  const isLong = (value: unknown): value is number => typeof value === "number" && Number.isFinite(value) && (value >= 2 ** 64 || value <= -(2 ** 63));
+  return JSON.stringify(body, (_, value: unknown) => (isLong(value) ? exact.rawJSON(value.toExponential()) : value));
+}
+
 /** HTTP requests to one daemon with one key. Redirects are errors. */
 export class Connection {
   readonly server: string;

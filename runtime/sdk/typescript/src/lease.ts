@@ -1,5 +1,5 @@
 import { once, setMaxListeners } from "node:events";
-import { backOff, isTransient, retry, type Connection } from "./connection.js";
+import { backOff, isTransient, retry, toJson, type Connection } from "./connection.js";
 import { AnthillError, LeaseLostError } from "./errors.js";
 import type { Heartbeat } from "./protocol.js";
 
@@ -48,7 +48,7 @@ export class Lease {
 
   /** Sends a message until it is handled, and returns its answer. Without a message, it returns the task's first line. */
   async send<T>(message?: object): Promise<T> {
-    const request = { body: JSON.stringify({ token: this.#token, n: message ? this.#next++ : 0, message }), signal: this.signal };
+    const request = { body: toJson({ token: this.#token, n: message ? this.#next++ : 0, message }), signal: this.signal };
     try {
       for (;;) {
         const response = await retry(() => this.#connection.json<{ pending: boolean; answer: T }>("/worker/messages", request), isTransient, this.signal);

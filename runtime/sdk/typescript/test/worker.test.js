@@ -58,6 +58,17 @@ describe("Worker", { concurrency: 4 }, () => {
     assert.deepEqual(second, first);
   }));
 
+  it("keeps a float beyond 64 bits a number", inWorld(async (world, t) => {
+    const work = { large: 1e20, small: -(2 ** 63), text: "89014103211118510000" };
+    const args = [];
+    await world.serve(t, "floats", async (task) => {
+      await task.step("weigh", (given) => args.push(given), { effect: "read", args: work });
+      return work;
+    }, { output: "json" });
+    assert.deepEqual(JSON.parse(await world.result(await world.submit("floats"))), work);
+    assert.deepEqual(args, [work]);
+  }));
+
   it("settles a write that outlives the daemon, with its only slot taken and without a restart", inWorld(async (world, t) => {
     let starts = 0;
     let release;

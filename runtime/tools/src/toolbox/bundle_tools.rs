@@ -147,8 +147,11 @@ impl BundleToolRunner {
         let Some(schema) = &tool.result else {
             return Ok(text);
         };
+        // The text is returned as it is, so a long integer may count as a number or as a string.
+        let is_valid_as_written =
+            || serde_json::from_str(&text).is_ok_and(|value| self.violations(schema, &value).is_none());
         let flaws = match serde_json::from_str(&quote_long_integers(&text)) {
-            Ok(value) => self.violations(schema, &value),
+            Ok(value) => self.violations(schema, &value).filter(|_| !is_valid_as_written()),
             Err(error) => Some(format!("expected JSON ({error})")),
         };
         match flaws {

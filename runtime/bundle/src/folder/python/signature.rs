@@ -1,5 +1,6 @@
 //! Derives a tool's description and JSON Schema from the source of a Python function, without running it.
 
+use anthill_text::long_integer;
 use serde_json::{Map, Value, json};
 
 /// A function's description and argument schema, as shown to a model.
@@ -188,6 +189,7 @@ fn parse_literal(text: &str) -> Option<Value> {
         "True" => Some(true.into()),
         "False" => Some(false.into()),
         "None" => Some(Value::Null),
+        text if long_integer::would_be_rounded(text) => None,
         text => match text.strip_prefix('\'').and_then(|text| text.strip_suffix('\'')) {
             Some(inner) => (!inner.contains(['\\', '\''])).then(|| inner.into()),
             None => serde_json::from_str(text).ok(),

@@ -14,7 +14,7 @@ from . import _exceptions
 from ._errors import AnthillError, LeaseLost, PermanentError
 from ._lease import Lease, Message, Room
 from ._threads import in_thread, spawn
-from ._wire import decode, encode, to_json
+from ._wire import decode, encode, restore_integers, to_json
 
 if TYPE_CHECKING:
     from ._steps import Step
@@ -429,7 +429,8 @@ class Run:
             if run:
                 intent = step.intent if step else encode(message)
                 depth = sum(each.is_exclusive for each in open_steps())
-                answer["run"] = OpenStep(intent, run["id"], run["args"], run["exclusive"], depth)
+                args = restore_integers(run["args"], decode(intent)["step"].get("args"))
+                answer["run"] = OpenStep(intent, run["id"], args, run["exclusive"], depth)
                 self._open.append(answer["run"])
             elif answer and "result" in answer:
                 self._answered.append(step.intent if step else encode(message))

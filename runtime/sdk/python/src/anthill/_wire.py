@@ -7,6 +7,7 @@ import decimal
 import enum
 import json
 import pathlib
+import re
 import uuid
 from collections.abc import Iterator
 from io import BufferedReader
@@ -15,6 +16,7 @@ from typing import Any
 from ._errors import AnthillError
 
 _LINE_BYTES_MAX = 1 << 16
+_LONG_INTEGER = re.compile(r"-?[1-9][0-9]{18,}")
 
 
 class Response:
@@ -131,3 +133,13 @@ def decode(body: bytes) -> Any:
         return json.loads(body.decode()) if body else None
     except ValueError:
         raise AnthillError("AH0706", "the response is not JSON", "check ANTHILL_SERVER") from None
+
+
+def restore_integers(received: Any, sent: Any) -> Any:
+    """The daemon returns an integer beyond 64 bits as a string. Converts those that are where an integer was sent."""
+    if isinstance(received, dict) and isinstance(sent, dict):
+        return {name: restore_integers(value, sent.get(name)) for name, value in received.items()}
+    if isinstance(received, list) and isinstance(sent, list):
+        return [*map(restore_integers, received, sent), *received[len(sent) :]]
+    is_quoted = type(sent) is int and isinstance(received, str) and _LONG_INTEGER.fullmatch(received)
+    return int(received) if is_quoted else received

@@ -139,6 +139,12 @@ async fn program_exit_determines_the_tool_output() {
         (("repeat", ""), None, (true, false), "{\"n\":1}"),
         (("say", "{\"n\": 2}"), object(), (true, false), "{\"n\": 2}"),
         (
+            ("say", "100000000000000000000"),
+            Some(json!({ "type": "number" })),
+            (true, false),
+            "100000000000000000000",
+        ),
+        (
             ("say", "[]"),
             object(),
             (false, false),
