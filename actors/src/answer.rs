@@ -34,8 +34,7 @@ pub fn parse_answer(text: &str, contract: &Contract) -> Result<Value, Vec<Violat
     }
     let mut found = objects(text);
     for value in &mut found.values {
-        contract.restore_floats(value);
-        contract.drop_nulls(value);
+        contract.repair(value);
     }
     let fits = |value: &Value| contract.is_valid(value);
     match found.values.iter().rposition(fits) {
@@ -68,8 +67,7 @@ pub(crate) fn list_violation(text: &str, contract: &Contract) -> Option<Violatio
         .rev()
         .take(listed)
         .filter_map(|mut value| {
-            contract.restore_floats(&mut value);
-            contract.drop_nulls(&mut value);
+            contract.repair(&mut value);
             contract.is_valid(&value).then_some(value)
         });
     let last = answers.next()?;

@@ -131,6 +131,16 @@ impl Contract {
         }
     }
 
+    /// Applies [`Self::drop_nulls`] and [`Self::restore_floats`] to a model's answer.
+    pub fn repair(&self, value: &mut Value) {
+        // Nulls go first, so that a float is not restored for one alternative when another one fits.
+        self.drop_nulls(value);
+        if has_quoted_float(value) {
+            self.restore_floats(value);
+            self.drop_nulls(value);
+        }
+    }
+
     /// Turns long integers, which arrive as strings, back into floats where the schema asks for a `number` and no digit
     /// changes.
     pub fn restore_floats(&self, value: &mut Value) {

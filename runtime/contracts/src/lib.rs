@@ -14,6 +14,7 @@ pub mod id;
 pub mod job;
 pub mod knowledge;
 pub mod labels;
+pub mod long_integer;
 pub mod ports;
 pub mod secret;
 pub mod stored;

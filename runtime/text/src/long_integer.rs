@@ -2,48 +2,13 @@
 
 use std::borrow::Cow;
 
+pub use anthill_contracts::long_integer::{as_float, would_be_rounded};
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
 /// The advice that follows a schema's objection to a quoted integer. Without it, a model may drop digits to make it fit.
 const ADVICE: &str =
     " (it has too many digits for an integer: do not shorten it; it must be declared as a string)";
-
-/// The keywords of JSON Schema whose values must stay numbers.
-const BOUNDS: [&str; 5] = [
-    "minimum",
-    "maximum",
-    "exclusiveMinimum",
-    "exclusiveMaximum",
-    "multipleOf",
-];
-
-/// Whether the text is an integer beyond 64 bits, which parsing would turn into a float.
-pub fn would_be_rounded(text: &str) -> bool {
-    let digits = text.strip_prefix('-').unwrap_or(text);
-    let is_integer =
-        digits.starts_with(|first| first != '0') && digits.bytes().all(|byte| byte.is_ascii_digit());
-    is_integer && text.parse::<i64>().is_err() && text.parse::<u64>().is_err()
-}
-
-/// Returns the float that prints as this long integer, if there is one. JavaScript and Go write floats below 1e21 without
-/// an exponent, so only a schema can say which of the two was meant.
-pub fn as_float(text: &str) -> Option<f64> {
-    let float: f64 = would_be_rounded(text).then(|| text.parse().ok())??;
-    (float.to_string() == text).then_some(float)
-}
-
-/// Whether a key is a schema's limit for a number.
-pub fn is_bound(key: &str) -> bool {
-    BOUNDS.contains(&key)
-}
-
-/// Whether the JSON ends with the key of a schema's limit. JavaScript writes the limits of an `i64` as long integers.
-fn ends_with_bound(json: &str) -> bool {
-    let member = json.trim_end().strip_suffix(':');
-    let key = member.and_then(|member| member.trim_end().strip_suffix('"')?.rsplit('"').next());
-    key.is_some_and(is_bound)
-}
 
 /// Turns each integer that parsing would round into a string, so that it keeps its digits.
 pub fn quote_long_integers(json: &str) -> Cow<'_, str> {
@@ -61,9 +26,7 @@ pub fn quote_long_integers(json: &str) -> Cow<'_, str> {
                 let rest = json[at..].bytes();
                 at += rest.take_while(|byte| b"0123456789.eE+-".contains(byte)).count();
                 let number = &json[start..at];
-                if would_be_rounded(number)
-                    && !(ends_with_bound(&json[..start]) && as_float(number).is_some())
-                {
+                if would_be_rounded(number) {
                     quoted.extend([&json[copied..start], "\"", number, "\""]);
                     copied = at;
                 }
@@ -128,7 +91,6 @@ mod tests {
         for kept in [
             "18446744073709551615",
             "-9223372036854775808",
-            r#"{"minimum" : -9223372036854776000}"#,
             "6.022e23",
             "0.89014103211118510720",
             "89014103211118510720.5",

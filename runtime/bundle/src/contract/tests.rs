@@ -71,7 +71,7 @@ fn only_a_number_field_gets_its_float_back() {
     let restored = |schema: Value, text: &str| {
         let contract = Contract::new("sample", Arc::new(json!({ "items": schema }))).expect("a schema");
         let mut value = json!([text]);
-        contract.restore_floats(&mut value);
+        contract.repair(&mut value);
         value[0].take()
     };
     let number = json!({ "type": "number" });

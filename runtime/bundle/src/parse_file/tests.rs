@@ -145,10 +145,12 @@ fn a_syntax_error_from_copying_names_its_cause() {
 fn a_long_integer_keeps_its_digits_unless_it_is_a_limit() {
     let json = r#"{"enum": [89014103211118510720, 89014103211118510721, -9223372036854775809, 18446744073709551615],
         "89014103211118510720": {"text": "card 89014103211118510720", "const": 25000000000000000000},
+        "mass": {"type": "number", "enum": [100000000000000000000]},
         "maximum": 99999999999999999999, "fraction": 0.50000000000000000000}"#;
     let expected = serde_json::json!({
         "enum": ["89014103211118510720", "89014103211118510721", "-9223372036854775809", u64::MAX],
         "89014103211118510720": { "text": "card 89014103211118510720", "const": "25000000000000000000" },
+        "mass": { "type": "number", "enum": [1e20] },
         "maximum": 1e20,
         "fraction": 0.5,
     });

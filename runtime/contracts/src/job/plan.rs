@@ -18,6 +18,7 @@ use crate::id::TaskId;
 use crate::job::budget::{BudgetLimits, Millis};
 use crate::job::document::{DocumentKind, DocumentSlice};
 use crate::job::shape::{Debate, Needs, NodePurpose, Selector, Width};
+use crate::long_integer;
 
 /// A plan's nodes in display order; only `deps` and `after` determine the execution order.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
@@ -401,6 +402,7 @@ impl Constant {
             (Self::Truth(truth), Value::Bool(value)) => truth == value,
             (Self::Number(number), value) => compare_number(value, number) == Some(Ordering::Equal),
             (Self::Text(text), Value::String(value)) => text == value,
+            (Self::Text(text), value) => long_integer::as_float(text).is_some_and(|float| *value == float),
             _ => false,
         }
     }
@@ -408,16 +410,11 @@ impl Constant {
 
 /// Compares a value with a number, exactly if both are integers. An integer beyond 64 bits arrives as a string.
 fn compare_number(value: &Value, number: &Number) -> Option<Ordering> {
-    let is_long = |text: &str| {
-        text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-')
-            && text.parse::<i64>().is_err()
-            && text.parse::<u64>().is_err()
-    };
     let float = match value {
         Value::Number(value) if let (Some(value), Some(number)) = (value.as_i128(), number.as_i128()) => {
             return Some(value.cmp(&number));
         }
-        Value::String(text) if is_long(text) => text.parse().ok()?,
+        Value::String(text) if long_integer::would_be_rounded(text) => text.parse().ok()?,
         value => value.as_f64()?,
     };
     float.partial_cmp(&number.as_f64()?)

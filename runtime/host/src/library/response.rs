@@ -64,8 +64,7 @@ impl ResponseSchema {
         let mut value: Value =
             serde_json::from_str(&quote_long_integers(json)).map_err(|error| unfit(error.to_string()))?;
         let contract = Contract::new("response", Arc::clone(&self.schema))?;
-        contract.restore_floats(&mut value);
-        contract.drop_nulls(&mut value);
+        contract.repair(&mut value);
         match contract.violations(&value).into_iter().next() {
             Some(violation) => Err(unfit(violation.detail)),
             None if self.is_wrapped => Ok(value["value"].take()),

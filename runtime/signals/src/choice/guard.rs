@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{ScopePath, SignalId};
 use anthill_contracts::knowledge::signal::{Guard, GuardMode, Predicate, ValueTest};
+use anthill_contracts::long_integer::would_be_rounded;
 use serde_json::Value;
 
 use crate::choice::retrieval;
@@ -393,8 +394,11 @@ fn predicate_holds(predicate: &Predicate, args: &Value) -> bool {
         return false;
     };
     let text = value.as_str();
+    let long_integer = text.filter(|text| would_be_rounded(text));
     match &predicate.is {
         ValueTest::Present => !value.is_null(),
+        ValueTest::Equals(expected) if long_integer == Some(expected.trim()) => true,
+        ValueTest::Above(_) if let Some(digits) = long_integer => !digits.starts_with('-'),
         ValueTest::Equals(expected) => {
             serde_json::from_str::<Value>(expected).is_ok_and(|expected| expected == *value)
         }

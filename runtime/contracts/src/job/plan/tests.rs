@@ -49,6 +49,8 @@ fn conditions_compare_large_integers() {
     assert!(holds("above", id, json!("123456789012345678901")));
     assert!(holds("below", 0, json!("-123456789012345678901")));
     assert!(!holds("above", 0, json!("12")) && !holds("below", 0, json!("-")));
+    let is = |text: &str, value: f64| condition(json!({"of": "a", "is": text})).holds(&json!(value));
+    assert!(is("100000000000000000000", 1e20) && !is("100000000000000000001", 1e20) && !is("5", 5.0));
 }
 
 #[test]

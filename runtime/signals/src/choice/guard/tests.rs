@@ -25,7 +25,7 @@ fn scope(path: &str) -> ScopePath {
 #[test]
 fn each_predicate_matches_only_the_intended_values() {
     let args = json!({
-        "path": "notes/ants.md", "limit": 50, "ratio": 2.5, "huge": u64::MAX, "deep": {"list": [1, 2, 3]},
+        "path": "notes/ants.md", "limit": 50, "ratio": 2.5, "long": "100000000000000000000", "huge": u64::MAX, "deep": {"list": [1, 2, 3]},
         "nothing": null, "a/b": "slash", "flag": true,
     });
     let text = |text: &str| text.to_owned();
@@ -55,6 +55,9 @@ fn each_predicate_matches_only_the_intended_values() {
         ("/ratio", ValueTest::Above(2), true),
         ("/ratio", ValueTest::Above(3), false),
         ("/huge", ValueTest::Above(i64::MAX), true),
+        ("/long", ValueTest::Above(i64::MAX), true),
+        ("/long", ValueTest::Equals(text("100000000000000000000")), true),
+        ("/long", ValueTest::Equals(text("100000000000000000001")), false),
         ("/path", ValueTest::Above(0), false),
         ("/path", ValueTest::LongerThan(12), true),
         ("/path", ValueTest::LongerThan(13), false),
