@@ -136,7 +136,7 @@ fn json_error(key: &str, error: &serde_json::Error) -> FileParseError {
 }
 
 pub fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<T, FileParseError> {
-    let mut value: serde_json::Value = serde_saphyr::from_str(text).map_err(|error| {
+    let value = long_integers::parse_yaml(text).map_err(|error| {
         let at = error.location();
         let place = at.map_or(LineColumn { line: 1, column: 1 }, |at| LineColumn {
             line: usize::try_from(at.line()).unwrap_or(1),
@@ -153,7 +153,6 @@ pub fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<T, FileParseError> 
         let message = advice.map_or(message, |(message, _)| message);
         FileParseError::at(place, (&codes::SPEC_SYNTAX, message.to_owned()))
     })?;
-    long_integers::restore_in_yaml(&mut value, text);
     serde_path_to_error::deserialize(value).map_err(|error| {
         let key = error.path().to_string();
         let message = error.into_inner().to_string();

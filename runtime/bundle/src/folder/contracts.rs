@@ -20,11 +20,8 @@ impl BundleReader<'_> {
             let Some(text) = self.decode_text(bytes) else {
                 continue;
             };
-            let mut parsed = parse_file::parse_json::<Value>(&text);
-            if let Ok(schema) = &mut parsed {
-                parse_file::long_integers::restore_in_json(schema, &text);
-            }
-            match parsed {
+            let parsed = parse_file::parse_json::<Value>(&text);
+            match parsed.map(|schema| parse_file::long_integers::exact_schema(schema, &text)) {
                 Err(misread) => self.report_parse_error(&misread),
                 Ok(schema) if self.runtime.skips_checks => {
                     self.parsed.bundle.contracts.insert(name, Arc::new(schema));

@@ -155,7 +155,10 @@ fn a_long_integer_keeps_its_digits_unless_it_is_a_limit() {
         "fraction": 0.5,
     });
     assert_eq!(parse_yaml(json), Ok(expected.clone()));
-    let mut value = parse_json(json).expect("JSON");
-    long_integers::restore_in_json(&mut value, json);
-    assert_eq!(value, expected);
+    let schema = parse_json(json).expect("JSON");
+    assert_eq!(long_integers::exact_schema(schema, json), expected);
+    let wide = "7".repeat(60);
+    let plain = format!("id: {wide} # {wide}\ntext: card {wide}, or {wide}.\n");
+    let expected = serde_json::json!({ "id": wide, "text": format!("card {wide}, or {wide}.") });
+    assert_eq!(parse_yaml(&plain), Ok(expected));
 }
