@@ -209,6 +209,7 @@ fn daemon_with_signals_is_compared_with_an_empty_one() {
 }
 
 #[test]
+#[ignore = "slow: run by .ci/long"]
 fn mcp_bench_compares_with_built_in_tools() {
     let figures = workplace()
         .run("bench mcp --n 5 --repetitions 1 --json".split(' '))
@@ -222,6 +223,7 @@ fn mcp_bench_compares_with_built_in_tools() {
 
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "slow: run by .ci/long"]
 fn workspace_bench_compares_with_a_plain_copy() {
     let figures = workplace()
         .run("bench workspace --n 30 --repetitions 1 --json".split(' '))

@@ -63,6 +63,7 @@ fn demo_prints_its_narration_and_creates_a_project() {
 }
 
 #[test]
+#[ignore = "slow: run by .ci/long"]
 fn statistics_reflect_tickets_project_edits_and_learning() {
     let place = place();
     let tickets =

@@ -199,6 +199,7 @@ fn eval_recorded_from_a_job_passes() {
 
 /// The eval of a job that had read 37 invoices by what an earlier one had learned expected as many, and read 8.
 #[test]
+#[ignore = "slow: run by .ci/long"]
 fn recorded_eval_does_not_depend_on_lessons() {
     let place = todo();
     let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/invoices");

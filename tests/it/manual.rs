@@ -159,12 +159,14 @@ fn the_knowledge_guide_carries_a_lesson_to_another_directory() {
 }
 
 #[test]
+#[ignore = "slow: run by .ci/long"]
 fn the_evals_guide_runs_its_eval_with_faults() {
     let output = follow(&workplace(), &commands("docs/guides/evals.md"));
     assert!(output.contains("lost_answer"), "{output}");
 }
 
 #[test]
+#[ignore = "slow: run by .ci/long"]
 fn learning_gain_guide_reports_too_little_data() {
     let output = follow(&workplace(), &commands("docs/guides/learning-gain.md"));
     assert!(output.to_lowercase().contains("too little data"), "{output}");

@@ -122,6 +122,7 @@ fn the_guide_shadows_rolls_back_and_forks() {
 }
 
 #[test]
+#[ignore = "slow: run by .ci/long"]
 fn the_incident_guide_leads_from_the_alert_to_a_gate() {
     let told = follow("docs/operations/incident.md");
     for part in [

@@ -212,6 +212,7 @@ fn crashing_check_is_not_a_rejection() {
 
 /// Every output fits by itself, and all of them together would take the memory of the process.
 #[test]
+#[ignore = "slow: run by .ci/long"]
 fn oversized_combined_inputs_fail_one_task() {
     let place = workplace();
     let flood = "yes 'a line of a long output' | head -c 40000000";

@@ -54,6 +54,7 @@ fn many_documents() -> Workplace {
 }
 
 #[test]
+#[ignore = "slow: run by .ci/long"]
 fn every_example_takes_a_folder_of_any_size() {
     let place = many_documents();
     // These need a program of their own, a language model or the shop's server.

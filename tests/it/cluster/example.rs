@@ -11,6 +11,7 @@ use crate::manual::{blocks, commands, follow, read};
 use crate::servers::assert_has;
 
 #[test]
+#[ignore = "slow: run by .ci/long"]
 fn example_fails_over_and_cleans_up() {
     let Some(programs) = programs() else { return };
     if installed("bash").and(installed("curl")).is_none() {

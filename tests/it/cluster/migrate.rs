@@ -14,12 +14,12 @@ use anthill_store::{SqliteStore, StoreOptions};
 use futures::executor::block_on;
 use serde_json::{Value, json};
 
-use crate::compat::fixture::{FIXTURES, RETENTION, job_id, listed, unpack};
+use crate::compat::fixture::{RETENTION, fixtures, job_id, listed, unpack};
 
 #[test]
 fn directories_of_every_format_migrate() {
     let Some(postgres) = Postgres::start() else { return };
-    for release in FIXTURES {
+    for release in fixtures() {
         let place = unpack(Workplace::default(), release).with_variable("ANTHILL_STORE", &postgres.url());
         let moved = place.run(["migrate", "--json"]).json();
         let audit = listed(&place, "audit");

@@ -7,7 +7,7 @@ use anthill_kit::model_server::{ModelServer, Protocol};
 use anthill_kit::wait::wait_for;
 use serde_json::{Value, json};
 
-use super::fixture::{FIXTURES, RETENTION, job_id, listed, unpack};
+use super::fixture::{RETENTION, fixtures, job_id, listed, unpack};
 use crate::cli::workplace;
 use crate::served::rig::Served;
 
@@ -146,7 +146,7 @@ fn submit(served: &Served, job: &Value) -> String {
 
 #[test]
 fn job_list_and_audit_match_the_release_output() {
-    for release in FIXTURES {
+    for release in fixtures() {
         let place = unpack(workplace(), release);
         let jobs = listed(&place, "jobs");
         let check = || {
@@ -182,7 +182,7 @@ fn knowledge_and_its_export_are_read() {
         let found = signals.find(|signal| signal.to_string().contains("Read the headings first."));
         found.unwrap_or_else(|| panic!("the lesson is missing: {list}"))["signal"].clone()
     };
-    for release in FIXTURES {
+    for release in fixtures() {
         let place = unpack(workplace(), release);
         let empty = workplace();
         let released = lesson(&listed(&place, "knowledge"));
@@ -202,7 +202,7 @@ fn knowledge_and_its_export_are_read() {
 
 #[test]
 fn killed_and_paused_jobs_resume_without_repeating_work() {
-    for release in FIXTURES {
+    for release in fixtures() {
         let place = unpack(workplace(), release);
         let model = ModelServer::honest();
         let scripts = "[models.scripts]\n\"script.toml\" = \"script.toml\"\n";

@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anthill_kit::cli::Workplace;
+use anthill_kit::extent::extent;
 use anthill_kit::wait::wait_for;
 use flate2::read::GzDecoder;
 use serde_json::Value;
@@ -14,7 +15,7 @@ use serde_json::Value;
 pub(super) const RELEASES: [&str; 4] = ["393d53f", "a1f324c", "643af24e", "7d53fa65"];
 
 /// The data directories in `tests/compat/`: one for each release, and one for each later format.
-pub(crate) const FIXTURES: [&str; 24] = [
+const FIXTURES: [&str; 24] = [
     "393d53f",
     "a1f324c",
     "journal-5",
@@ -40,6 +41,14 @@ pub(crate) const FIXTURES: [&str; 24] = [
     "journal-21",
     "journal-22",
 ];
+
+/// Returns the fixtures of the releases and of the current format. A full run adds the formats between them.
+pub(crate) fn fixtures() -> impl Iterator<Item = &'static str> {
+    let is_usual = |name: &&str| RELEASES.contains(name) || FIXTURES.last() == Some(name);
+    FIXTURES
+        .into_iter()
+        .filter(move |name| extent(is_usual(name), true))
+}
 
 /// Configuration under which a daemon removes nothing of a fixture, however old that is.
 pub(crate) const RETENTION: &str =

@@ -12,24 +12,7 @@ use anthill_kit::wait::wait_for;
 use serde_json::{Value, json};
 
 use super::data::assert_includes;
-use super::fixture::{job_id, listed, unpack};
-
-/// The fixtures for which `make.sh` ran `open_work`.
-const WITH_OPEN_WORK: [&str; 13] = [
-    "643af24e",
-    "journal-12",
-    "journal-13",
-    "journal-14",
-    "journal-15",
-    "journal-16",
-    "journal-17",
-    "journal-18",
-    "journal-19",
-    "journal-20",
-    "7d53fa65",
-    "journal-21",
-    "journal-22",
-];
+use super::fixture::{fixtures, job_id, listed, unpack};
 
 /// No lesson is withheld at random.
 pub(super) const CONFIG: &str =
@@ -49,6 +32,11 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
     return result;
 }
 ";
+
+/// Returns the fixtures for which `make.sh` ran `open_work`.
+fn with_open_work() -> impl Iterator<Item = &'static str> {
+    fixtures().skip_while(|name| *name != "643af24e")
+}
 
 /// Unpacks a fixture, and sets the program's clock to shortly after it was written.
 pub(super) fn unpack_after_downtime(fixture: &str) -> Workplace {
@@ -325,7 +313,7 @@ fn continue_open_work(served: &Served) {
 
 fn continue_from_dump(prepare: fn(&Workplace)) {
     let Some(postgres) = Postgres::start() else { return };
-    for fixture in WITH_OPEN_WORK {
+    for fixture in with_open_work() {
         let place = unpack_after_downtime(&format!("{fixture}.postgres"));
         let url = postgres.database();
         postgres.psql(&url, &format!("\\i '{}'", place.path("dump.sql").display()));
@@ -336,7 +324,7 @@ fn continue_from_dump(prepare: fn(&Workplace)) {
 
 #[test]
 fn a_daemon_continues_from_a_data_directory() {
-    for fixture in WITH_OPEN_WORK {
+    for fixture in with_open_work() {
         let place = unpack_after_downtime(fixture);
         // The second start reads what the first has migrated.
         continue_open_work(&Served::start_on_data(place, CONFIG).again());

@@ -163,6 +163,7 @@ fn report_missing(program: &Path) {
 }
 
 #[test]
+#[ignore = "slow: run by .ci/long"]
 fn server_exits_with_its_parent() {
     let Some(python) = python() else { return };
     for (script, variables) in [

@@ -46,7 +46,7 @@ fn run_sequences(seeds: u64, run: impl Fn(u64) -> Result<(), String> + Sync) {
 
 #[test]
 fn the_guarantees_hold_on_a_single_daemon() {
-    run_sequences(extent(8, 350), |seed| Sequence::start(seed, None).run());
+    run_sequences(extent(4, 350), |seed| Sequence::start(seed, None).run());
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn the_guarantees_hold_in_a_cluster() {
 
 #[test]
 fn team_chat_and_table_guarantees_hold_on_one_daemon() {
-    run_sequences(extent(4, 350), |seed| composite_jobs::run(seed, None));
+    run_sequences(extent(2, 350), |seed| composite_jobs::run(seed, None));
 }
 
 #[test]

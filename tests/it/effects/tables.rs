@@ -147,6 +147,7 @@ fn numeric_row_key_is_not_an_id_prefix() {
 }
 
 #[test]
+#[ignore = "slow: run by .ci/long"]
 fn table_reports_a_failed_subtask_in_a_batch() {
     let shop = Shop::open();
     let node = shop.daemon();

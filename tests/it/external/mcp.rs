@@ -49,6 +49,7 @@ pub(crate) fn node_scripts() -> Option<PathBuf> {
 }
 
 #[test]
+#[ignore = "slow: run by .ci/long"]
 fn the_official_clients_call_every_tool_over_both_transports() {
     let Some(scripts) = node_scripts() else { return };
     let python = format!(

@@ -260,6 +260,7 @@ fn job_using_the_endpoint_bundle_is_not_a_call() {
 }
 
 #[test]
+#[ignore = "slow: run by .ci/long"]
 fn history_is_stored_once_per_tenant_until_collected() {
     const CALLS: u64 = 24;
     let model = ModelServer::start(|call| call.says("Hello."));

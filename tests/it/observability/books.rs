@@ -137,6 +137,7 @@ fn exact_query(prometheus: &Prometheus, dashboard: &str, title: &str) -> String 
 }
 
 #[test]
+#[ignore = "slow: run by .ci/long"]
 fn panels_agree_with_the_models_own_books() {
     let Some(place) = Prometheus::place() else { return };
     let model = ModelServer::start(play);

@@ -105,6 +105,7 @@ fn downward(cluster: &Cluster, key: &str) -> usize {
 
 #[test]
 #[expect(clippy::print_stdout, reason = "the benchmarks quote these figures")]
+#[ignore = "slow: run by .ci/long"]
 fn rollback_unlearns_the_version_on_every_node() {
     let Some(postgres) = Postgres::start() else { return };
     let mut cluster = Cluster::start(&postgres.url(), 0, "");

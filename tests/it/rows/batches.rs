@@ -1,6 +1,7 @@
 //! Tests of retries, pauses and crashes in row jobs, both as a single job and split into child jobs.
 
 use anthill_kit::cluster::Cluster;
+use anthill_kit::extent::extent;
 use anthill_kit::model_server::Protocol;
 use anthill_kit::postgres::Postgres;
 use anthill_kit::served::Served;
@@ -31,7 +32,7 @@ fn check_complete(team: &Team, rows: usize) {
 
 #[test]
 fn failed_rows_can_be_retried_on_another_model() {
-    for rows in SIZES {
+    for rows in SIZES.into_iter().take(extent(1, 2)) {
         let team = table(&numbered(rows, |row| row == 2 || row == rows), echo);
         let partial = run(&team, RUN);
         assert!(
@@ -62,7 +63,7 @@ fn failed_rows_can_be_retried_on_another_model() {
 
 #[test]
 fn failing_first_rows_pause_the_job_with_partial_output() {
-    for rows in SIZES {
+    for rows in SIZES.into_iter().take(extent(1, 2)) {
         let team = table(&numbered(rows, |_| true), echo);
         assert!(run(&team, RUN).stderr().contains("the first 10 rows all failed"));
         assert!(output(&team).ends_with(",,pending,\n") && output(&team).lines().count() == rows + 1);
@@ -159,6 +160,7 @@ fn tenant_accesses_only_its_own_tables_and_models() {
 }
 
 #[test]
+#[ignore = "slow: run by .ci/long"]
 fn batches_spread_over_a_cluster_and_survive_node_loss() {
     let Some(postgres) = Postgres::start() else { return };
     let Team { model, place } = table(&numbered(2010, |row| row == 1500), echo);
@@ -195,7 +197,7 @@ fn batches_spread_over_a_cluster_and_survive_node_loss() {
 
 #[test]
 fn fork_reruns_failed_rows_and_cancel_keeps_results() {
-    for rows in SIZES {
+    for rows in SIZES.into_iter().take(extent(1, 2)) {
         let team = table(&numbered(rows, |_| false), |call| {
             if call.number() == 1 {
                 call.says("no")

@@ -1,6 +1,7 @@
 //! Tests against the MCP reference servers and conformance suite.
 
 use anthill_kit::counterparts::environment;
+use anthill_kit::extent::extent;
 use anthill_kit::served::Served;
 use anthill_kit::wait::wait_for;
 
@@ -12,6 +13,7 @@ use crate::served::commands::shell;
 const UNDECLARED: [&str; 2] = ["elicitation-sep1034", "[extension]"];
 
 #[test]
+#[ignore = "slow: run by .ci/long"]
 fn a_job_uses_the_four_reference_servers() {
     let tools = "mcp__everything, mcp__files, mcp__git, mcp__fetch";
     let Some((scripts, place)) = node_scripts().zip(with_caller(tools)) else {
@@ -150,7 +152,7 @@ fn the_client_scenarios_pass() {
         .collect();
     scenarios.push("auth/client-credentials-basic".to_owned());
     assert_eq!(scenarios.len(), 38);
-    for scenario in scenarios {
+    for scenario in scenarios.iter().step_by(extent(9, 1)) {
         let Some(place) = with_caller("\"*\"") else { return };
         place.write("client.py", include_str!("conformance.py"));
         let client = format!("{PYTHON} client.py {}", env!("CARGO_BIN_EXE_anthill"));

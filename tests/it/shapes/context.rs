@@ -63,6 +63,7 @@ fn read_all(own: &str, model: impl Fn(&Call) -> Response + Send + Sync + 'static
 }
 
 #[test]
+#[ignore = "slow: run by .ci/long"]
 fn subtasks_and_compaction_cut_tokens_fivefold_without_loss() {
     let (_, flat) = read_all("", |call| reader(call, PAGES, Some(Value::Null)));
     let (tree, delegated) = read_all("delegates: [helper]", |call| {

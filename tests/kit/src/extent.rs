@@ -1,7 +1,8 @@
 //! Sizes of the long tests: a short seeded form by default and in `.ci/run`, and the full and long forms in `.ci/long`.
 //!
-//! The short form still checks what the test's name claims. Long tests are not ignored by default, because tests that
-//! do not run go stale.
+//! The short form still checks what the test's name claims. Prefer it to ignoring a test, because tests that
+//! do not run go stale. A test that has no short form and takes ten seconds of CPU or so may be ignored with the reason
+//! `slow: run by .ci/long`.
 
 use std::time::Duration;
 

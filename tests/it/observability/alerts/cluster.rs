@@ -41,6 +41,7 @@ pub(super) const FIRED: [Fired; 5] = [
 const SHARED: &str = "[serve.budget]\nday = { usd = 5.0 }\n[serve.folders]\nshared = \"docs\"\n";
 
 #[test]
+#[ignore = "slow: run by .ci/long"]
 fn disconnected_node_shows_in_cluster_alerts_and_panels() {
     let (Some(place), Some(promtool), Some(postgres)) =
         (Prometheus::place(), program("promtool"), Postgres::start())

@@ -463,6 +463,7 @@ impl Scene {
 }
 
 #[test]
+#[ignore = "slow: run by .ci/long"]
 fn each_injected_fault_fires_its_alert() {
     let Some((place, promtool)) = Prometheus::place().zip(program("promtool")) else {
         return;

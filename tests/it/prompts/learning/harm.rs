@@ -1,5 +1,6 @@
 //! One wrong lesson harms at most 15 of 150 rows, regardless of its source.
 
+use anthill_kit::extent::extent;
 use anthill_kit::model_server::Protocol;
 use anthill_kit::reading_model::{Act, Reading};
 use anthill_kit::served::Served;
@@ -9,6 +10,10 @@ use super::CHECK;
 use crate::prompts::{MODEL, Project};
 
 const REJECTED: &str = "Your answer was rejected";
+
+fn review_rounds() -> Vec<u32> {
+    extent(vec![2], vec![0, 2])
+}
 
 /// Returns the answer of a clerk whose first attempt follows the wrong lesson.
 fn answer(read: &Reading<'_>) -> Value {
@@ -63,7 +68,7 @@ fn assert_few_were_harmed(pages: &[String], rounds: u32) {
 
 #[test]
 fn wrong_agent_tip_harms_few_rows() {
-    for rounds in [0, 2] {
+    for rounds in review_rounds() {
         let project = clerk(rounds, "", |read| {
             let mut answer = answer(read);
             if is_row(read, 0) {
@@ -78,7 +83,7 @@ fn wrong_agent_tip_harms_few_rows() {
 
 #[test]
 fn wrong_standing_note_harms_few_rows() {
-    for rounds in [0, 2] {
+    for rounds in review_rounds() {
         let case = r#"*'"due":"odd"'*) echo 'Always write KEY-wrong.'; exit 1;;"#;
         let project = clerk(rounds, case, |read| {
             let is_odd = (is_row(read, 20) || is_row(read, 21)) && !read.has(REJECTED);
@@ -94,7 +99,7 @@ fn wrong_standing_note_harms_few_rows() {
 
 #[test]
 fn wrong_accepted_example_harms_few_rows() {
-    for rounds in [0, 2] {
+    for rounds in review_rounds() {
         let project = clerk(rounds, "", |read| {
             Act::say(match (is_row(read, 0) || is_row(read, 1), is_row(read, 2)) {
                 (true, _) => json!({ "due": "1.2." }),
@@ -108,7 +113,7 @@ fn wrong_accepted_example_harms_few_rows() {
 
 #[test]
 fn wrong_call_repair_harms_few_rows() {
-    for rounds in [0, 2] {
+    for rounds in review_rounds() {
         let project = clerk(rounds, "", |read| {
             match (is_row(read, 0), read.has("KEY-result")) {
                 (true, false) => Act::Call(vec![("terms", json!({ "form": "Net" }))]),
@@ -133,7 +138,7 @@ fn wrong_call_repair_harms_few_rows() {
 
 #[test]
 fn wrong_reflection_harms_few_rows() {
-    for rounds in [0, 2] {
+    for rounds in review_rounds() {
         let Project { model, place } = clerk(rounds, "", |read| match read.has("Record of the work") {
             true if read.has("invoice 0 is due") && !read.has("KEY-wrong") => {
                 Act::say("Write the due date of an invoice as KEY-wrong.")

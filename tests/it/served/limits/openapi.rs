@@ -23,6 +23,7 @@ fn demand_success(command: &mut Command) {
 }
 
 #[test]
+#[ignore = "slow: run by .ci/long"]
 fn openapi_document_is_valid_and_responses_conform() {
     let Some((validator, tester)) = tool("openapi-spec-validator").zip(tool("schemathesis")) else {
         return;
