@@ -1,6 +1,6 @@
 import { randomUUID } from "node:crypto";
 import type * as api from "./api.js";
-import { backOff, Connection, isTransient, retry, toJson, type ConnectionOptions } from "./connection.js";
+import { backOff, Connection, fromJson, isTransient, retry, toJson, type ConnectionOptions } from "./connection.js";
 import { AnthillError } from "./errors.js";
 
 type Query = Record<string, string | number | undefined>;
@@ -67,7 +67,7 @@ export class Client {
     /** Returns a job's rows with their results so far, in order. */
     rows: async (id: string): Promise<Record<string, unknown>[]> => {
       const lines = new TextDecoder().decode(await this.jobs.table(id, "jsonl")).trimEnd().split("\n");
-      return lines.map((line) => JSON.parse(line) as Record<string, unknown>);
+      return lines.map((line) => fromJson<Record<string, unknown>>(line));
     },
 
     why: (id: string) => this.#get<api.Why>(path`/jobs/${id}/why`),
@@ -174,7 +174,7 @@ export class Client {
           if (event === "problem") break;
           failures = 0;
           after = id ?? after;
-          yield JSON.parse(data);
+          yield fromJson<api.ConversationEntry | api.LiveText>(data);
         }
       } catch (error) {
         if (!isTransient(error)) throw error;
@@ -193,7 +193,7 @@ export class Client {
           if (event === "delay") continue;
           failures = 0;
           after = number ?? after;
-          yield { event: event as api.JobEvent["event"], id: number, data: JSON.parse(data) };
+          yield { event: event as api.JobEvent["event"], id: number, data: fromJson<api.JobEvent["data"]>(data) };
           if (event === "end") return;
         }
         // The daemon sends nothing, not even `end`, to a client that has the last frame of an ended job.

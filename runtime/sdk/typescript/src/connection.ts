@@ -25,6 +25,7 @@ export interface RequestOptions {
 }
 
 export const USER_AGENT = "anthill-sdk";
+const SCHEMA_LIMITS = new Set(["minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf"]);
 const LOOPBACK = /^(localhost|127(\.\d+){3}|\[::1\])$/;
 
 /** Like `JSON.stringify`, but a number beyond 64 bits gets an exponent. The daemon would read its plain digits as an ID, and make them a string. */
@@ -34,6 +35,15 @@ export function toJson(body: object): string {
   const exact = JSON as typeof JSON & { rawJSON(text: string): unknown };
   const isLong = (value: unknown): value is number => typeof value === "number" && Number.isFinite(value) && (value >= 2 ** 64 || value <= -(2 ** 63));
   return JSON.stringify(body, (_, value: unknown) => (isLong(value) ? exact.rawJSON(value.toExponential()) : value));
+}
+
+/** Like `JSON.parse`, but an integer whose digits a number would change becomes a string, unless it is a JSON Schema's limit. */
+export function fromJson<T>(json: string): T {
+  if (!/\d{16}/.test(json)) return JSON.parse(json) as T;
+  return JSON.parse(json, (key, value: unknown, context?: { source?: string }) => {
+    const source = context?.source ?? "";
+    return /^-?\d{16,}$/.test(source) && String(value) !== source && !SCHEMA_LIMITS.has(key) ? source : value;
+  }) as T;
 }
 
 /** HTTP requests to one daemon with one key. Redirects are errors. */
@@ -97,7 +107,7 @@ export class Connection {
   }
 
   async json<T>(path: string, options?: RequestOptions): Promise<T> {
-    return JSON.parse((await this.text(path, options)) || "null") as T;
+    return fromJson<T>((await this.text(path, options)) || "null");
   }
 }
 

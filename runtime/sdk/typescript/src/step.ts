@@ -1,3 +1,4 @@
+import { fromJson } from "./connection.js";
 import { AnthillError, messageOf, NoEffectError, StepError } from "./errors.js";
 import { recordError } from "./exceptions.js";
 import type { Result } from "./protocol.js";
@@ -12,7 +13,7 @@ const FAILURE_LENGTH_MAX = 15_000;
 
 /** Announces a step, runs it unless the daemon has its result, and returns the recorded result. `thrown` is the error behind it, unless it is replayed. */
 export async function runStep<A>(run: Run, step: object, fn: (args: A, id: string) => unknown): Promise<Result & { thrown?: unknown }> {
-  const intent = JSON.parse(JSON.stringify({ step }));
+  const intent = fromJson<{ step: { name: string; effect?: string } }>(JSON.stringify({ step }));
   const announce = () => run.send<{ result?: Result; run?: OpenStep }>(intent);
   const isRead = intent.step.effect === "read";
   // A write that has returned is done, even if its value is lost.
@@ -60,7 +61,7 @@ export async function runStep<A>(run: Run, step: object, fn: (args: A, id: strin
 /** Decodes a result. One that a person supplied may be empty or plain text. */
 export function valueOf({ text }: Result): unknown {
   try {
-    return JSON.parse(text);
+    return fromJson(text);
   } catch {
     return text || null;
   }

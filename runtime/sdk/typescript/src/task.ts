@@ -1,6 +1,7 @@
 import { setMaxListeners } from "node:events";
 import type { Polarity } from "./api.js";
 import { runCheck } from "./check.js";
+import { fromJson } from "./connection.js";
 import { PauseError, PermanentError, StepError } from "./errors.js";
 import { restoreError, standIn } from "./exceptions.js";
 import { callModel, modelRequest } from "./model.js";
@@ -76,9 +77,9 @@ export class Task {
       if (run.closed) throw run.closed;
       const json: string | undefined = JSON.stringify(work);
       if (json === undefined) throw new PermanentError("the handler returned nothing; return the task's work");
-      await run.noteResult(JSON.parse(json));
+      await run.noteResult(fromJson(json));
       if (check) await runCheck(run, json, () => check(input, work, task), logCheck);
-      const answer = await run.send<{ rejected: Violation[] } | null>({ finish: JSON.parse(json) });
+      const answer = await run.send<{ rejected: Violation[] } | null>({ finish: fromJson(json) });
       if (answer) throw new PermanentError(`the work was rejected: ${answer.rejected.map(({ reason, detail }) => `${reason}: ${detail}`).join("; ")}`);
     } catch (thrown) {
       // A framework may have replaced the error that closed the run with one of its own.

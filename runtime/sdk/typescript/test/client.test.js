@@ -145,6 +145,18 @@ describe("Client", () => {
     assert.deepEqual(await jobs.rows(job), [{ id: "007", text: "é", output: "É", status: "succeeded", error: null }]);
   });
 
+  it("keeps the digits of a row's large integers, for a worker and in the results", async (t) => {
+    const { jobs } = world.client;
+    const seen = [];
+    await world.serve(t, "cards", (_, row) => (seen.push(row), "ok"));
+    const file = '{"safe": 9007199254740991, "id": 1234567890123456789, "sim": 89014103211118510721, "round": 1000000000000000000, "rate": 0.12345678901234568}\n';
+    const job = await jobs.submit({ name: "cards", bundle: "cards", rows: await jobs.upload("cards.jsonl", file) });
+    await jobs.result(job);
+    const row = { safe: 9007199254740991, id: "1234567890123456789", sim: "89014103211118510721", round: 1e18, rate: 0.12345678901234568 };
+    assert.deepEqual(await jobs.rows(job), [{ ...row, output: "ok", status: "succeeded", error: null }]);
+    assert.deepEqual(seen, [row]);
+  });
+
   it("follows no redirect", async (t) => {
     const paths = [];
     const server = http.createServer((request, response) => (paths.push(request.url), response.writeHead(307, { location: "/elsewhere" }).end()));
