@@ -12,6 +12,7 @@ use anthill_contracts::knowledge::signal::{
     PROPOSALS_PER_RUN_MAX, Proposal, SIGNAL_TEXT_BYTES_MAX, SignalBody, Trigger,
 };
 use anthill_contracts::ports::model::LessonAnswer;
+use anthill_text::long_integer;
 use serde::Deserialize as _;
 use serde_json::Value;
 
@@ -39,6 +40,14 @@ pub fn parse_answer(text: &str, contract: &Contract) -> Result<Value, Vec<Violat
     let fits = |value: &Value| contract.is_valid(value);
     match found.values.iter().rposition(fits) {
         Some(position) => {
+            // A later object that is rejected for a large number is the answer, and this one is a draft or an example.
+            let mut later = found.values[position + 1..]
+                .iter()
+                .map(|value| contract.violations(value));
+            let is_about_size = |flaw: &Violation| long_integer::is_about_size(&flaw.detail);
+            if let Some(violations) = later.rfind(|flaws| flaws.iter().any(is_about_size)) {
+                return Err(violations);
+            }
             let value = found.values.into_iter().nth(position).unwrap_or_default();
             Ok(contract.strip_lessons(value))
         }

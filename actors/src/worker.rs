@@ -37,7 +37,7 @@ use anthill_contracts::ports::sources::{DocumentListing, InputSources};
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput, ToolSpec};
 use anthill_contracts::ports::workspace::{ProgramSite, Workspace};
 use anthill_contracts::trace::TraceParent;
-use anthill_text::long_integer::quote_long_integers;
+use anthill_text::long_integer::{self, quote_long_integers};
 use futures::future::BoxFuture;
 use serde_json::Value;
 
@@ -662,7 +662,7 @@ impl WorkerBehavior {
                         detail: format!("expected this JSON Schema: {}", contract.schema.schema),
                     });
                 }
-                violations
+                rejection(violations)
             })?,
             // Without a contract any text is valid, so only the stop reason reveals an incomplete answer.
             None if answer.ending != ReplyEnding::Complete => {
@@ -688,7 +688,7 @@ impl WorkerBehavior {
             (Value::String(text), _) if ports.roles.bundle().is_coding_agent(&inputs.role.name) => {
                 let contract = inputs.role.contract(false);
                 let parsed = contract.map(|contract| answer::parse_answer(text, contract));
-                parsed.transpose()?.unwrap_or(value)
+                parsed.transpose().map_err(rejection)?.unwrap_or(value)
             }
             (Value::String(text), RoleRunner::Program(program))
                 if program.speaks == ProgramIoFormat::Text =>
@@ -793,6 +793,21 @@ impl WorkerBehavior {
 /// Whether an answer is a text short enough to compose without the blocking pool.
 fn is_short_text(answer: &Value) -> bool {
     answer.as_str().is_some_and(|text| text.len() <= SHORT_BYTES_MAX)
+}
+
+/// Returns the error for a model's invalid answer. An integer that is too long for its field fails the task at once.
+fn rejection(violations: Vec<Violation>) -> AnswerError {
+    let too_long = violations
+        .iter()
+        .find(|violation| long_integer::is_too_long(&violation.detail));
+    match too_long {
+        Some(violation) => AnswerError::Hindered(NativeError::Failure(AgentFailure {
+            reason: violation.reason,
+            detail: violation.detail.clone(),
+            concerns_job: false,
+        })),
+        None => AnswerError::Violations(violations),
+    }
 }
 
 /// Converts a composed output into the agent's final event, or into violations.

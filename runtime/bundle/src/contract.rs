@@ -68,7 +68,7 @@ impl Contract {
 
     fn validator(&self) -> Result<&Validator, &str> {
         let compiled = self.lazy_validator.compiled.get_or_init(|| {
-            jsonschema::validator_for(&self.lazy_validator.schema).map_err(|error| {
+            long_integer::exact_validator(&self.lazy_validator.schema).map_err(|error| {
                 let place = error.instance_path().to_string();
                 format!("{place}: {error}").trim_start_matches(": ").to_owned()
             })
@@ -181,13 +181,13 @@ impl Contract {
 
     /// Returns a value's violations, each with its JSON path. Empty if the value is valid.
     pub fn violations(&self, value: &Value) -> Vec<Violation> {
-        let violation = |detail: String| Violation {
+        let violation = |detail: String, advice: &str| Violation {
             reason: ReasonCode::ContractViolation,
-            detail: detail.chars().take(VIOLATION_CHARS_MAX).collect(),
+            detail: format!("{detail:.VIOLATION_CHARS_MAX$}{advice}"),
         };
         let validator = match self.validator() {
             Ok(validator) => validator,
-            Err(error) => return vec![violation(format!("invalid JSON Schema: {error}"))],
+            Err(error) => return vec![violation(format!("invalid JSON Schema: {error}"), "")],
         };
         let work = self.without_lessons(value);
         let errors = validator.iter_errors(&work).take(VIOLATIONS_MAX);
@@ -199,12 +199,8 @@ impl Contract {
                 } else {
                     place.as_str()
                 };
-                let is_of_type = matches!(
-                    error.kind(),
-                    ValidationErrorKind::Type { .. } | ValidationErrorKind::AnyOf { .. }
-                );
-                let advice = long_integer::advice_for(error.instance().as_str().filter(|_| is_of_type));
-                violation(format!("{place}: {}{advice}", error.masked()))
+                let advice = long_integer::advice_for_error(&error);
+                violation(format!("{place}: {}", error.masked()), advice)
             })
             .collect()
     }

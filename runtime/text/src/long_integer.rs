@@ -6,9 +6,37 @@ pub use anthill_contracts::long_integer::{as_float, would_be_rounded};
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
+mod schema;
+
+pub use schema::{advice_for_error, exact_validator};
+
 /// The advice that follows a schema's objection to a quoted integer. Without it, a model may drop digits to make it fit.
-const ADVICE: &str =
-    " (it has too many digits for an integer: do not shorten it; it must be declared as a string)";
+const ADVICE: &str = " (it has too many digits for an integer: do not shorten it; the schema's author must declare it as a string)";
+
+/// The advice for a long integer in a `number` field, which holds floats.
+const NUMBER_ADVICE: &str =
+    " (it has too many digits for a number: write it with an exponent, such as 1.5e25)";
+
+/// The advice for a float in an `integer` field if it [may have lost digits](may_have_lost_digits).
+pub const FLOAT_ADVICE: &str = " (write every digit of a large integer, without a fraction or an exponent)";
+
+/// Whether a violation is about an integer that is too long for its field. No model should be asked to repair that, because
+/// it could only change the integer.
+pub fn is_too_long(violation: &str) -> bool {
+    violation.ends_with(ADVICE)
+}
+
+/// Whether a violation is about the size of a number.
+pub fn is_about_size(violation: &str) -> bool {
+    [ADVICE, NUMBER_ADVICE, FLOAT_ADVICE]
+        .iter()
+        .any(|advice| violation.ends_with(advice))
+}
+
+/// Whether a whole float is so large that other integers are parsed as the same float.
+pub fn may_have_lost_digits(float: f64) -> bool {
+    float.abs() >= 2f64.powi(53)
+}
 
 /// Turns each integer that parsing would round into a string, so that it keeps its digits.
 pub fn quote_long_integers(json: &str) -> Cow<'_, str> {

@@ -42,6 +42,35 @@ fn a_tables_answer_is_exact_or_fails() {
 }
 
 #[test]
+fn a_model_repairs_a_rounded_integer_but_no_model_is_asked_to_shorten_one() {
+    let exact = "1234567890123456789";
+    for (first, calls) in [
+        ("1234567890123456789.0", 2),
+        ("1.2345678901234568e18", 2),
+        (SIM, 1),
+    ] {
+        let server = ModelServer::start(move |call| {
+            let is_repair = String::from_utf8_lossy(call.bytes()).contains("write every digit");
+            let sim = if is_repair { exact } else { first };
+            call.says(format!(r#"In the form {{"sim": 0}}, it is {{"sim": {sim}}}"#))
+        });
+        let place = workplace();
+        place.write("sims.csv", "text\nThe first card\n");
+        let front = "anthill:\n  models: [fake/m, fake/larger]\n  fields:\n    sim: integer";
+        place.write("sim.md", format!("---\n{front}\n---\nFind it: {{{{ text }}}}\n"));
+        server.configure(&place, Protocol::Openai, "");
+        place.run("run sim.md --rows sims.csv --config anthill.toml --out out".split(' '));
+        let sim = if first == SIM {
+            ",failed".to_owned()
+        } else {
+            format!("{exact},succeeded")
+        };
+        assert_has(&place.read("out/sim.csv"), &[&format!("card,{sim}")]);
+        assert_eq!(server.calls().len(), calls, "{first}");
+    }
+}
+
+#[test]
 fn a_tool_gets_and_returns_exact_digits_or_is_not_called() {
     if !has_python() {
         return;
@@ -56,6 +85,10 @@ fn a_tool_gets_and_returns_exact_digits_or_is_not_called() {
     let attempt = |tool: &str, n: &str| place.run(["tool", "try", "b", tool, &format!(r#"{{"n": {n}}}"#)]);
     assert_has(&attempt("text", SIM).ok(), &[SIM]);
     assert_has(&attempt("number", SIM).stderr(), &["too many digits"]);
+    assert_has(
+        &attempt("number", "1234567890123456789.0").stderr(),
+        &["write every digit"],
+    );
 
     let server = ModelServer::start(|call| {
         let args = format!(r#"{{"n": {SIM}}}"#);

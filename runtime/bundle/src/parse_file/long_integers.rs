@@ -80,3 +80,6 @@ fn restore_numbers(value: &mut Value, wants_float: bool) {
         _ => {}
     }
 }
+
+#[cfg(test)]
+mod fuzz;

@@ -107,6 +107,13 @@ impl<'a> Field<'a> {
         long_integer::as_float(text.trim()).filter(|_| self.kind == "number")
     }
 
+    /// Whether `text` gives an integer field a float that may have been rounded, as a spreadsheet's `1.23457E+18` is.
+    fn is_inexact(&self, text: &str) -> bool {
+        self.kind == "integer"
+            && text.contains(['.', 'e', 'E'])
+            && text.trim().parse().is_ok_and(long_integer::may_have_lost_digits)
+    }
+
     fn is_left_empty(&self, text: &str) -> bool {
         self.may_be_empty && ["", "null"].contains(&text.trim())
     }
@@ -154,6 +161,7 @@ impl<'a> Field<'a> {
             self.has_choice_in(prose) || self.kind == "boolean" && mentions_any("yes no")
         } else if let Ok(number) = prose.trim().parse::<f64>() {
             (self.kind == "number" || number.fract() == 0.0)
+                && !self.is_inexact(prose)
                 && (!long_integer::would_be_rounded(prose.trim()) || self.long_float(prose).is_some())
                 && self.schema["minimum"].as_f64().is_none_or(|min| number >= min)
                 && self.schema["maximum"].as_f64().is_none_or(|max| number <= max)
@@ -181,11 +189,11 @@ impl<'a> Field<'a> {
                     .get(key)
                     .map_or_default(|limit| format!(" {word} {limit}"))
             });
-            format!(
-                "a {whole}number{}{}",
-                limits.concat(),
-                long_integer::advice_for(Some(text))
-            )
+            let advice = match long_integer::advice_for(Some(text)) {
+                "" if self.is_inexact(text) => long_integer::FLOAT_ADVICE,
+                advice => advice,
+            };
+            format!("a {whole}number{}{advice}", limits.concat())
         } else {
             let hint =
                 nearest(text, choices.iter().copied()).map(|choice| format!("; did you mean `{choice}`?"));

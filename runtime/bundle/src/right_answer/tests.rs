@@ -222,6 +222,7 @@ fn a_long_integer_is_exact_or_rejected() {
         &[
             ("sim: 89014103211118510000", "too many digits"),
             ("mass: 89014103211118510721", "too many digits"),
+            ("sim: 1.23457E+18", "write every digit"),
         ],
     );
     let read = |text| values(&object(&properties), text);

@@ -133,7 +133,7 @@ fn meaning(reason: ReasonCode) -> String {
         }
         ReasonCode::PolicyDenied => "Denied by policy; request less, or have the policy changed.",
         ReasonCode::ContractViolation => {
-            "A response did not match the output contract, even after the model was asked to fix it."
+            "A response did not match the output contract, and the model could not fix it."
         }
         ReasonCode::CriticRejected => {
             "The critic rejected the work in every round, and no larger model was left to escalate to; see the reviews with `anthill artifact list JOB`."

@@ -4,7 +4,6 @@ use std::sync::OnceLock;
 
 use anthill_text::long_integer;
 use jsonschema::Validator;
-use jsonschema::error::ValidationErrorKind;
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde::de::DeserializeOwned;
@@ -58,12 +57,8 @@ pub(super) fn describe_violations(validator: &Validator, given: &Value) -> Optio
     let errors = validator.iter_errors(given).take(VIOLATIONS_MAX);
     let flaws: Vec<String> = errors
         .map(|error| {
-            let is_of_type = matches!(
-                error.kind(),
-                ValidationErrorKind::Type { .. } | ValidationErrorKind::AnyOf { .. }
-            );
-            let advice = long_integer::advice_for(error.instance().as_str().filter(|_| is_of_type));
-            format_violation(&error.instance_path().to_string(), &format!("{error}{advice}"))
+            format_violation(&error.instance_path().to_string(), &error.to_string())
+                + long_integer::advice_for_error(&error)
         })
         .collect();
     (!flaws.is_empty()).then(|| flaws.join("; "))

@@ -18,7 +18,7 @@ use anthill_contracts::ports::tool::{
     BundleTool, McpClient, ToolCall, ToolContext, ToolFunctions, ToolOutput, ToolRun, WriteOutcome,
 };
 use anthill_contracts::secret::Vault;
-use anthill_text::long_integer::quote_long_integers;
+use anthill_text::long_integer::{exact_validator, quote_long_integers};
 use anthill_text::network::NetworkRules;
 use jsonschema::Validator;
 use serde_json::Value;
@@ -148,8 +148,11 @@ impl BundleToolRunner {
             return Ok(text);
         };
         // The text is returned as it is, so a long integer may count as a number or as a string.
-        let is_valid_as_written =
-            || serde_json::from_str(&text).is_ok_and(|value| self.violations(schema, &value).is_none());
+        let is_valid_as_written = || {
+            let validator = jsonschema::validator_for(schema);
+            serde_json::from_str::<Value>(&text)
+                .is_ok_and(|value| validator.is_ok_and(|plain| plain.is_valid(&value)))
+        };
         let flaws = match serde_json::from_str(&quote_long_integers(&text)) {
             Ok(value) => self.violations(schema, &value).filter(|_| !is_valid_as_written()),
             Err(error) => Some(format!("expected JSON ({error})")),
@@ -219,7 +222,7 @@ impl BundleToolRunner {
         if let Some(validator) = known {
             return describe_violations(&validator, value);
         }
-        let validator = match jsonschema::validator_for(schema) {
+        let validator = match exact_validator(schema) {
             Ok(validator) => Arc::new(validator),
             Err(error) => return Some(format!("invalid schema: {error}")),
         };

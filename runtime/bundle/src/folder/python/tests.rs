@@ -53,6 +53,7 @@ fn unsupported_signatures_are_rejected() {
     for (text, part) in [
         ("day: date): 'Doc.'", "`date` of `day`"),
         ("counts: dict[int, str]): 'Doc.'", "of `counts`"),
+        ("sim: Literal[89014103211118510721]): 'Doc.'", "of `sim`"),
         ("**more): 'Doc.'", "`**more`"),
         ("a: int): return a", "no docstring"),
         ("a: list[int", "incomplete"),

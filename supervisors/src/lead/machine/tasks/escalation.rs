@@ -26,6 +26,7 @@ use anthill_contracts::job::state::{JobState, TaskState};
 use anthill_contracts::job::step::{StepKind, StepPhase, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::store::TierOutcome;
+use anthill_text::long_integer;
 
 use super::assignment::{author_role, default_model, routed_model};
 use super::subplan_budgets::agents_left;
@@ -119,7 +120,7 @@ impl ModelEscalation<'_> {
 
     fn build_escalation(&self, task_id: TaskId, reason: ReasonCode, detail: &str) -> Option<Escalation> {
         let is_refused = reason.judges_work() || reason == ReasonCode::Stalled;
-        if !is_refused && !self.mutants.escalates_on_any_failure {
+        if !is_refused && !self.mutants.escalates_on_any_failure || long_integer::is_too_long(detail) {
             return None;
         }
         let (_, [from, to]) = self.next_model(task_id)?;
