@@ -1,9 +1,8 @@
 //! Parses a model's answer into a value that satisfies a contract.
 //!
-//! Models wrap JSON in code fences, reasoning and pleasantries, and write drafts before it. [`objects()`] finds all
-//! candidate objects, and the last one that matches the contract's schema is used, so a draft never wins over a later
-//! revision. If none matches, the violations of the last candidate are reported, so that each error points to a
-//! location in the answer.
+//! Models wrap JSON in code fences, reasoning and pleasantries, and write drafts and examples before it. [`objects()`]
+//! finds all candidate objects, and the last one is the answer. If it is invalid, the model is asked again even when an
+//! earlier object is valid, because nothing distinguishes that one from a draft or an example.
 
 use anthill_bundle::Contract;
 use anthill_contracts::job::artifact::Violation;
@@ -12,9 +11,8 @@ use anthill_contracts::knowledge::signal::{
     PROPOSALS_PER_RUN_MAX, Proposal, SIGNAL_TEXT_BYTES_MAX, SignalBody, Trigger,
 };
 use anthill_contracts::ports::model::LessonAnswer;
-use anthill_text::long_integer;
 use serde::Deserialize as _;
-use serde_json::Value;
+use serde_json::{Map, Value, json};
 
 mod objects;
 pub mod text_calls;
@@ -23,6 +21,9 @@ pub use objects::{CandidateObjects, objects};
 
 /// Maximum size of an answer.
 pub const ANSWER_BYTES_MAX: usize = 1024 * 1024;
+
+const LAST_OBJECT_ADVICE: &str =
+    "the response has several JSON objects, and only the last one counts: give exactly one object";
 
 /// Extracts the JSON object that satisfies `contract` from a model's text, without its lessons.
 pub fn parse_answer(text: &str, contract: &Contract) -> Result<Value, Vec<Violation>> {
@@ -37,30 +38,40 @@ pub fn parse_answer(text: &str, contract: &Contract) -> Result<Value, Vec<Violat
     for value in &mut found.values {
         contract.repair(value);
     }
-    let fits = |value: &Value| contract.is_valid(value);
-    match found.values.iter().rposition(fits) {
-        Some(position) => {
-            // A later object that is rejected for a large number is the answer, and this one is a draft or an example.
-            let mut later = found.values[position + 1..]
-                .iter()
-                .map(|value| contract.violations(value));
-            let is_about_size = |flaw: &Violation| long_integer::is_about_size(&flaw.detail);
-            if let Some(violations) = later.rfind(|flaws| flaws.iter().any(is_about_size)) {
-                return Err(violations);
-            }
-            let value = found.values.into_iter().nth(position).unwrap_or_default();
-            Ok(contract.strip_lessons(value))
+    // Some models put their lessons after the answer instead of inside it.
+    let kept = usize::from(found.error.is_none());
+    while found.values.len() > kept && found.values.pop_if(|last| is_lessons(last, contract)).is_some() {}
+    let flaw = |detail: &str| violation(ReasonCode::ContractViolation, detail.to_owned());
+    let last = found.values.pop();
+    let has_rival = || {
+        let mut earlier = found.values.iter();
+        earlier.any(|value| *value != json!({}) && contract.is_valid(value))
+    };
+    match (last, &found.error) {
+        // Where all fields are optional, a `{}` in prose or code after the answer is valid too.
+        (Some(last), _) if last == json!({}) && contract.is_valid(&last) && has_rival() => {
+            Err(vec![flaw(LAST_OBJECT_ADVICE)])
         }
-        // After a syntax error, the remaining objects are fragments of the malformed one, so their violations
-        // would be misleading.
-        None => match (found.error, found.values.last()) {
-            (None, Some(last)) => Err(contract.violations(last)),
-            (flawed, _) => Err(vec![violation(
-                ReasonCode::ContractViolation,
-                flawed.unwrap_or_default(),
-            )]),
-        },
+        (Some(last), _) if contract.is_valid(&last) => Ok(contract.strip_lessons(last)),
+        (Some(last), None) => {
+            let mut violations = contract.violations(&last);
+            violations.extend(has_rival().then(|| flaw(LAST_OBJECT_ADVICE)));
+            Err(violations)
+        }
+        // After a syntax error, the last object may be a fragment of the malformed one, so its violations would be
+        // misleading.
+        (_, error) => Err(vec![flaw(error.as_deref().unwrap_or_default())]),
     }
+}
+
+/// Whether an object is a lesson or holds only lessons, and so cannot be the output.
+fn is_lessons(value: &Value, contract: &Contract) -> bool {
+    let takes_lessons = contract.strip_lessons(json!({ "lessons": [] })) == json!({});
+    let is_lesson = || {
+        contract.schema.schema["properties"]["polarity"].is_null() && LessonAnswer::deserialize(value).is_ok()
+    };
+    let is_list = value.get("lessons").is_some() && value.as_object().map(Map::len) == Some(1);
+    takes_lessons && (is_list || is_lesson())
 }
 
 /// Returns a violation if the text lists several different answers, of which [`parse_answer`] would silently use the
@@ -70,19 +81,23 @@ pub(crate) fn list_violation(text: &str, contract: &Contract) -> Option<Violatio
     if listed < 2 {
         return None;
     }
-    let mut answers = found
-        .values
-        .into_iter()
-        .rev()
-        .take(listed)
-        .filter_map(|mut value| {
+    let listed = found.values.into_iter().rev().take(listed);
+    let mut values = listed
+        .filter(|value| !is_lessons(value, contract))
+        .map(|mut value| {
             contract.repair(&mut value);
-            contract.is_valid(&value).then_some(value)
+            value
         });
-    let last = answers.next()?;
+    let last = values.find(|value| contract.is_valid(value))?;
+    // An invalid item is an answer too if it shares a field with the valid one, unless it repeats the schema.
+    let is_answer = |other: &Value| {
+        let mut names = other.as_object().into_iter().flat_map(Map::keys);
+        contract.is_valid(other)
+            || other.get("properties").is_none() && names.any(|name| last.get(name).is_some())
+    };
     let detail = "the answer is a list of JSON objects: give exactly one object";
-    answers
-        .any(|other| other != last)
+    values
+        .any(|other| other != last && is_answer(&other))
         .then(|| violation(ReasonCode::ContractViolation, detail.to_owned()))
 }
 

@@ -212,6 +212,11 @@ impl Behavior for CriticBehavior {
                 let failure = AgentFailure::defect("the critic's role has no contract for its verdict");
                 return Ok(AgentEvent::Failed { failure });
             };
+            if !ports.roles.is_v1()
+                && let Some(list) = answer::list_violation(&answer.text, contract)
+            {
+                return Err(vec![list]);
+            }
             let opinion = answer::parse_answer(&answer.text, contract)
                 .map_err(|found| v1::reword_violations(&ports.roles, found))?;
             let opinion: OpinionAnswer = serde_json::from_value(opinion)

@@ -353,7 +353,7 @@ impl Behavior for WorkerBehavior {
                 && let Some(violation) = text_calls::text_call_violation(
                     &answer.text,
                     &gathered.tools,
-                    gathered.role.contract(false),
+                    gathered.role.contract(self.task.spec.knowledge.used),
                 )
                 .or_else(|| {
                     answer::list_violation(
@@ -687,6 +687,9 @@ impl WorkerBehavior {
         let mut value = match (&value, &inputs.role.spec.run) {
             (Value::String(text), _) if ports.roles.bundle().is_coding_agent(&inputs.role.name) => {
                 let contract = inputs.role.contract(false);
+                if let Some(list) = contract.and_then(|contract| answer::list_violation(text, contract)) {
+                    return Err(AnswerError::Violations(vec![list]));
+                }
                 let parsed = contract.map(|contract| answer::parse_answer(text, contract));
                 parsed.transpose().map_err(rejection)?.unwrap_or(value)
             }

@@ -36,6 +36,39 @@ fn table(csv: &str, answer: impl Fn(&Call) -> Response + Send + Sync + 'static) 
     team
 }
 
+#[test]
+fn an_example_before_an_invalid_answer_is_not_the_result() {
+    let team = table("text\nant\n", |call| {
+        if String::from_utf8_lossy(call.bytes()).contains("only the last one counts") {
+            return call.says(r#"{"label": "insect"}"#);
+        }
+        call.says(r#"In the form {"label": "example"}, it is {"label": ["insect"]}."#)
+    });
+    team.place.run(format!("{RUN} --out out").split(' ')).ok();
+    assert!(team.place.read("out/label.csv").contains("ant,insect,succeeded"));
+    assert_eq!(team.model.calls().len(), 2);
+}
+
+#[test]
+fn an_edited_script_answers_again() {
+    let team = table("text\nant\n", echo);
+    for (label, reused) in [("old", 0), ("new", 0), ("new", 1)] {
+        let script = format!("[[rules]]\ntext = '{}'\n", json!({ "label": label }));
+        team.place.write("script.toml", script);
+        let run = "run label.md --rows t.csv --model scripted/script.toml --out out --json";
+        let lines = team.place.run(run.split(' ')).json_lines();
+        assert_eq!(
+            lines.last().expect("a summary")["summary"]["tasks_reused"],
+            reused
+        );
+        assert!(
+            team.place
+                .read("out/label.csv")
+                .contains(&format!("ant,{label},succeeded"))
+        );
+    }
+}
+
 fn numbered(rows: usize, is_bad: impl Fn(usize) -> bool) -> String {
     let lines = (1..=rows).map(|row| format!("{row:04},{}{row}\n", if is_bad(row) { "bad" } else { "t" }));
     ["id,text\n".to_owned()].into_iter().chain(lines).collect()

@@ -12,7 +12,8 @@
 //! case the model only forgot the end marker.
 //!
 //! A malformed object discards all objects before and inside it. They are drafts or fragments, and requesting the
-//! answer again is better than guessing.
+//! answer again is better than guessing. Its end cannot be found, so a later object counts as inside it if the punctuation
+//! around it is that of a field or a list item. An outline such as `{"claims": [...]}` discards only the objects inside it.
 //!
 //! The cost is linear in the text, and [`CandidateObjects::bytes_scanned`] counts the bytes scanned. A malformed object is rescanned from
 //! its next brace, at most once per allowed JSON nesting level. An object truncated by the end of the text ends the
@@ -36,6 +37,8 @@ const REASONING_WORDS: [&str; 8] = [
 ];
 /// Maximum length of a marker.
 const MARKER_BYTES_MAX: usize = 48;
+/// Maximum length of a comment between an object's brace and its first key.
+const COMMENT_BYTES_MAX: usize = 200;
 
 /// The result of scanning a text for JSON objects.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -67,7 +70,7 @@ struct ObjectScanner {
     listed: usize,
     truncation_error: Option<String>,
     syntax_error: Option<String>,
-    /// The offset of the syntax error in the last malformed object.
+    /// The offset of the syntax error in the last malformed object or outline, or 0 if there is none.
     syntax_error_offset: usize,
     bytes_scanned: u64,
 }
@@ -104,7 +107,9 @@ impl ObjectScanner {
             Some(Ok(value)) => {
                 let end = start + values.byte_offset();
                 self.bytes_scanned += (end - start) as u64;
-                if start >= self.syntax_error_offset {
+                let is_fragment = start < self.syntax_error_offset
+                    || self.syntax_error_offset > 0 && is_nested(&text[..start], &text[end..]);
+                if !is_fragment {
                     let mut between = text[self.last_end..start].chars();
                     let is_listed = between.all(|c| c.is_whitespace() || c == ',');
                     self.listed = if is_listed { self.listed + 1 } else { 1 };
@@ -124,8 +129,12 @@ impl ObjectScanner {
             Some(Err(error)) => {
                 let seen = error_offset(&text[start..], &error);
                 self.bytes_scanned += seen as u64;
-                if is_meant && !stopped_at_ellipsis(&text[start..], seen) {
-                    self.record_syntax_error(start, seen, &error);
+                // Nested objects fail at the same offset, with a less useful error.
+                if is_meant && start >= self.syntax_error_offset {
+                    self.syntax_error_offset = start + seen;
+                    if !is_outline(&text[start..], seen) {
+                        self.record_syntax_error(&error);
+                    }
                 }
                 start + 1
             }
@@ -133,14 +142,8 @@ impl ObjectScanner {
         }
     }
 
-    /// Records that the object at `start` has a syntax error after `seen` bytes.
-    fn record_syntax_error(&mut self, start: usize, seen: usize, error: &serde_json::Error) {
-        // Nested objects fail at the same offset, with a less useful error.
-        if start < self.syntax_error_offset {
-            return;
-        }
+    fn record_syntax_error(&mut self, error: &serde_json::Error) {
         self.syntax_error = Some(format!("the answer is not valid JSON: {error}"));
-        self.syntax_error_offset = start + seen;
         // Malformed JSON inside reasoning does not discard the objects before the reasoning.
         self.values.truncate(self.reasoning_start.unwrap_or(0));
         if self.reasoning_start.is_none() {
@@ -206,14 +209,29 @@ impl ObjectScanner {
 /// Whether the text after a brace looks like a JSON object, valid or not. A brace in prose is not followed by a key.
 fn looks_like_object(rest: &str) -> bool {
     let rest = rest.trim_start();
-    if rest.starts_with(['"', '}']) {
+    if rest.starts_with(['"', '}']) || rest.starts_with("\\\"") {
         return true;
+    }
+    if rest.starts_with("//") || rest.starts_with("/*") {
+        let window = &rest[..rest.floor_char_boundary(COMMENT_BYTES_MAX)];
+        return window.contains("\":");
     }
     // Unquoted or Python-style keys.
     let is_mark = |c: char| matches!(c, '\'' | '`' | '“' | '”');
     let key = rest.trim_start_matches(is_mark);
-    let behind = key.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || c == '_');
+    let is_quoted = key.len() < rest.len();
+    let is_of_key = |c: char| c.is_alphanumeric() || matches!(c, '_' | '-') || is_quoted && c == ' ';
+    let behind = key.trim_start_matches(is_of_key);
     behind.len() < key.len() && behind.trim_start_matches(is_mark).trim_start().starts_with(':')
+}
+
+/// Whether the text around an object shows it to be a field or a list item of another one.
+fn is_nested(before: &str, after: &str) -> bool {
+    let before = before.trim_end();
+    let key = before.strip_suffix(':').unwrap_or_default();
+    key.trim_end().ends_with(['"', '\'', '”'])
+        || before.ends_with(['[', ','])
+        || after.trim_start().starts_with('}')
 }
 
 /// Returns the number of bytes that the parser had consumed when it failed.
@@ -223,10 +241,12 @@ fn error_offset(text: &str, error: &serde_json::Error) -> usize {
     before + error.column()
 }
 
-/// Whether the parser stopped at an ellipsis, as in `{"claims": [...]}`, which only illustrates a format.
-fn stopped_at_ellipsis(text: &str, seen: usize) -> bool {
-    let rest = text.get(seen.saturating_sub(1)..).unwrap_or_default();
-    rest.starts_with("..") || rest.starts_with('…')
+/// Whether the parser stopped at an ellipsis in place of the first value, as in `{"claims": [...]}`, which only illustrates
+/// a format. An ellipsis after a value may abbreviate the answer itself.
+fn is_outline(text: &str, seen: usize) -> bool {
+    let (before, rest) = text.split_at_checked(seen.saturating_sub(1)).unwrap_or_default();
+    let has_no_value = !before.contains(',') && before.trim_end().ends_with([':', '[', '{']);
+    has_no_value && (rest.starts_with("..") || rest.starts_with('…'))
 }
 
 /// Returns the marker at the start of `text` and its length in bytes.

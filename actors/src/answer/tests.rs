@@ -78,6 +78,58 @@ fn violations_name_their_location() {
 }
 
 #[test]
+fn an_earlier_object_never_replaces_an_invalid_answer() {
+    let card = contract(json!({ "required": ["sim"], "properties": { "sim": { "type": "integer" } } }));
+    for last in [
+        r#"{"sim": 7.5}"#,
+        r#"{"sim": null}"#,
+        r#"{"SIM": 7}"#,
+        r#"{"answer": {"sim": 7}}"#,
+        r#"{"error": "the text has no number"}"#,
+        "{}",
+    ] {
+        let mut expected = parse_answer(last, &card).expect_err("it is invalid");
+        assert_eq!(expected.len(), 1, "{last}");
+        expected.push(violation(
+            ReasonCode::ContractViolation,
+            LAST_OBJECT_ADVICE.to_owned(),
+        ));
+        let text = format!(r#"In the form {{"sim": 0}}, it is {last}."#);
+        assert_eq!(parse_answer(&text, &card), Err(expected));
+        let corrected = format!(r#"Not {last}, but {{"sim": 7}}."#);
+        assert_eq!(parse_answer(&corrected, &card), Ok(json!({ "sim": 7 })));
+    }
+}
+
+#[test]
+fn an_empty_object_after_the_answer_does_not_replace_it() {
+    let card = contract(json!({ "properties": { "sim": { "type": "integer" } } }));
+    let flaws = parse_answer(r#"{"sim": 7} I removed `catch (e) {}`."#, &card);
+    assert_eq!(flaws.expect_err("it is ambiguous")[0].detail, LAST_OBJECT_ADVICE);
+    assert_eq!(parse_answer("There is none, so `{}`: {}", &card), Ok(json!({})));
+}
+
+#[test]
+fn lessons_after_the_answer_do_not_replace_it() {
+    for required in [json!([]), json!(["sim"])] {
+        let card = contract(json!({ "required": required, "properties": { "sim": { "type": "integer" } } }));
+        let card = card
+            .with_lessons(PromptVersion::CURRENT)
+            .expect("it has room for a field");
+        let text = "{\"sim\": 7}\n{\"lessons\": [{\"polarity\": \"do\", \"text\": \"Count.\"}]}";
+        assert_eq!(parse_answer(text, &card), Ok(json!({ "sim": 7 })));
+        assert_eq!(list_violation(text, &card), None);
+        assert_eq!(parse_lessons(text).len(), 1);
+        let bare =
+            r#"{"sim": 7} Lessons: [{"polarity": "do", "text": "A."}, {"polarity": "do", "text": "B."}]"#;
+        assert_eq!(parse_answer(bare, &card), Ok(json!({ "sim": 7 })));
+        assert_eq!(list_violation(bare, &card), None);
+        assert!(parse_answer("{\"sim\": 7,}\n{\"lessons\": []}", &card).is_err());
+        assert!(list_violation(&format!("{{\"sim\": 6}}\n{text}"), &card).is_some());
+    }
+}
+
+#[test]
 fn a_list_of_different_answers_is_rejected() {
     let any = contract(json!({ "type": "object" }));
     for list in [
@@ -86,6 +138,10 @@ fn a_list_of_different_answers_is_rejected() {
     ] {
         assert!(list_violation(list, &any).is_some(), "{list}");
     }
+    let schema = json!({ "required": ["a"], "properties": { "a": { "type": "integer" } } });
+    let whole = contract(schema.clone());
+    assert!(list_violation(r#"[{"a": 7.5, "note": "x"}, {"a": 1}]"#, &whole).is_some());
+    assert_eq!(list_violation(&format!("{schema}\n{{\"a\": 1}}"), &whole), None);
     for one in [r#"{"a": 1} {"a": 1}"#, r#"{"a": 0} No, rather: {"a": 1}"#] {
         assert_eq!(list_violation(one, &any), None);
     }
@@ -127,6 +183,19 @@ fn null_is_treated_as_an_omitted_field() {
         assert_eq!(parse_answer(text, &person), Ok(expected));
     }
     assert!(parse_answer(r#"{"name": null}"#, &person).is_err());
+}
+
+#[test]
+fn a_long_integer_stays_a_string_if_an_alternative_takes_one() {
+    let form = |kind: &str| json!({ "properties": { "n": { "type": kind }, "note": { "type": "string" } } });
+    let text = r#"{"n": 100000000000000000000, "note": null}"#;
+    let either = contract(json!({ "anyOf": [form("number"), form("string")] }));
+    assert_eq!(
+        parse_answer(text, &either),
+        Ok(json!({ "n": "100000000000000000000" }))
+    );
+    let number = contract(json!({ "anyOf": [form("number"), form("boolean")] }));
+    assert_eq!(parse_answer(text, &number), Ok(json!({ "n": 1e20 })));
 }
 
 #[test]

@@ -36,11 +36,22 @@ impl CacheSlot {
         let asked = JournaledRequest::encode(request, None).ok()?;
         let sample = arguments.sample.to_le_bytes();
         let data = request.data.to_string();
+        let provider = ports.models.provider(&request.model).ok()?;
+        let settings = provider
+            .request_settings(&request.model)
+            .unwrap_or_default()
+            .to_string();
         Some(Self {
             ports: Arc::clone(ports),
             job_id: arguments.job_id,
             tenant: tenant.clone(),
-            key: Digest::of_parts([b"answer".as_slice(), &sample, &asked, data.as_bytes()]),
+            key: Digest::of_parts([
+                b"answer".as_slice(),
+                &sample,
+                &asked,
+                data.as_bytes(),
+                settings.as_bytes(),
+            ]),
             lifetime,
         })
     }

@@ -30,6 +30,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use anthill_contracts::digest::Digest;
 use anthill_contracts::id::ModelName;
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::ports::model::{
@@ -43,7 +44,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::builtin::BuiltinProvider;
 use crate::config::SCRIPTED;
@@ -169,6 +170,8 @@ pub(crate) enum ScriptError {
 /// A provider that responds according to a script.
 pub(crate) struct ScriptedProvider {
     script: Script,
+    /// Identifies the rules, so that a job does not reuse the answers of a script that has since been edited.
+    digest: Digest,
     used: Vec<AtomicU64>,
     builtin: BuiltinProvider,
 }
@@ -183,6 +186,7 @@ impl ScriptedProvider {
     pub(crate) fn new(script: Script, builtin: BuiltinProvider) -> Self {
         Self {
             used: script.rules.iter().map(|_| AtomicU64::new(0)).collect(),
+            digest: Digest::of(json!(script).to_string().as_bytes()),
             script,
             builtin,
         }
@@ -248,6 +252,10 @@ impl ModelProvider for ScriptedProvider {
 
     fn price(&self, model: &ModelName) -> Option<Price> {
         self.builtin.price(model)
+    }
+
+    fn request_settings(&self, _model: &ModelName) -> Option<Value> {
+        Some(json!({ "script": self.digest }))
     }
 
     fn complete(

@@ -26,13 +26,6 @@ pub fn is_too_long(violation: &str) -> bool {
     violation.ends_with(ADVICE)
 }
 
-/// Whether a violation is about the size of a number.
-pub fn is_about_size(violation: &str) -> bool {
-    [ADVICE, NUMBER_ADVICE, FLOAT_ADVICE]
-        .iter()
-        .any(|advice| violation.ends_with(advice))
-}
-
 /// Whether a whole float is so large that other integers are parsed as the same float.
 pub fn may_have_lost_digits(float: f64) -> bool {
     float.abs() >= 2f64.powi(53)

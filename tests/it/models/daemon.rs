@@ -230,6 +230,25 @@ fn critic_fallback_does_not_change_the_workers_model() {
 }
 
 #[test]
+fn a_critic_that_lists_two_verdicts_is_asked_again() {
+    let has_listed = AtomicBool::new(false);
+    let rig = Rig::new(Protocol::Openai, move |call| {
+        if call.is_critic() && !has_listed.swap(true, Ordering::SeqCst) {
+            let verdicts = json!([{ "accept": false, "reasons": ["Too vague."] }, { "accept": true }]);
+            return call.says(verdicts.to_string());
+        }
+        call.says(call.honest().to_string())
+    });
+    rig.place
+        .write("job.toml", format!("{BRIEF}[review]\nopinion = true\n"));
+    rig.run();
+    let mut repairs = rig.server.calls();
+    repairs.retain(|call| call.body().to_string().contains("give exactly one object"));
+    assert_eq!(repairs.len(), 1);
+    assert!(repairs[0].is_critic());
+}
+
+#[test]
 fn unusable_fallback_is_reported() {
     let config = FALLBACK.replace("fake/spare", "other/spare")
         + "[models.providers.other]\nkind = \"openai\"\nbase_url = \"http://127.0.0.1:1\"";

@@ -46,6 +46,19 @@ fn the_cache_is_opt_in_serves_one_tenant_and_expires() {
 }
 
 #[test]
+fn other_provider_settings_do_not_share_a_cached_answer() {
+    let team = Team::new(|call| call.says(format!("seed {}", call.body()["seed"])));
+    team.role("solver", "claim", "");
+    team.node("review = false", "work.cache = \"1h\"\nknowledge.use = false");
+    for (seed, calls) in [(1, 1), (2, 2), (1, 2)] {
+        let settings = format!("body.seed = {seed}");
+        team.model.configure(&team.place, Protocol::Openai, &settings);
+        assert_eq!(team.result(), format!("seed {seed}"));
+        assert_eq!(team.model.calls().len(), calls);
+    }
+}
+
+#[test]
 fn attempts_do_not_share_a_cached_answer() {
     let team = Team::new(|call| call.says(format!("answer {}", call.number())));
     team.role("solver", "claim", "");

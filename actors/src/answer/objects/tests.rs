@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{MARKER_BYTES_MAX, ReasoningMarker, marker_at, objects};
 
-/// The last object, which wins where all fit.
+/// The last object, which is the answer.
 fn last(text: &str) -> Option<Value> {
     objects(text).values.pop()
 }
@@ -127,6 +127,9 @@ fn a_draft_never_replaces_a_malformed_answer() {
         "{'a': 1}",
         "{a: 1}",
         r#"{"b": {"draft": 1}, "a": tru}"#,
+        r#"{"a": 7, ...}"#,
+        r#"{"a": 7, "b": [...]}"#,
+        r#"{\"a\": 7}"#,
     ] {
         for draft in [
             "maybe {\"draft\": 0}, no:\n",
@@ -145,6 +148,28 @@ fn a_draft_never_replaces_a_malformed_answer() {
     for form in ["{\"a\": [...]}", "{\"a\": …}", "{x}", "{ 1, 2 }"] {
         check(&format!("{{\"a\": 1}} has the form {form} as asked"));
     }
+}
+
+#[test]
+fn a_part_of_a_malformed_or_abbreviated_answer_is_no_candidate() {
+    for broken in [
+        r#"{"name": "the "best" one", "home": {"town": "Ulm"}}"#,
+        r#"{name: "Ann", children: [{"name": "Bo"}]}"#,
+        r#"{"a": tru, "b": {"c": fals}, "d": {"e": 1}, "f": 2}"#,
+        r#"{"name": "Ann", "children": [{"name": "Bo"}, ...], "home": {"town": "Ulm"}}"#,
+        r#"{"code": "}", "name": "the "best"", "children": [1, {"name": "Bo"}]"#,
+        r#"<think>{"name": hm</think>{größe: 1, child: {"name": "Bo"}}"#,
+        r#"{'full name': 'Ann', 'child': {"name": "Bo"}, 'age': 7}"#,
+        "{ // the person\n\"name\": \"Ann\", \"child\": {\"name\": \"Bo\"}}",
+    ] {
+        check_none(broken, "not valid JSON");
+        check(&format!("{broken} was wrong, so: {{\"a\": 1}}, as asked"));
+    }
+    let outline = r#"{"children": [...], "home": {"town": "Ulm"}}"#;
+    check_none(outline, "no JSON object");
+    check(&format!("{{\"a\": 1}} has the form {outline}"));
+    check(r#"{"a": oops, so I start again: {"a": 1}"#);
+    check("{\"a\": 1} is what `if (x) { // test` returns");
 }
 
 /// Texts that make a careless search read the same bytes again and again.

@@ -37,13 +37,19 @@ export function toJson(body: object): string {
   return JSON.stringify(body, (_, value: unknown) => (isLong(value) ? exact.rawJSON(value.toExponential()) : value));
 }
 
-/** Like `JSON.parse`, but an integer whose digits a number would change becomes a string, unless it is a JSON Schema's limit. */
+/** Like `JSON.parse`, but an integer whose digits a number would change becomes a string. */
 export function fromJson<T>(json: string): T {
   if (!/\d{16}/.test(json)) return JSON.parse(json) as T;
-  return JSON.parse(json, (key, value: unknown, context?: { source?: string }) => {
+  return JSON.parse(json, (_, value: unknown, context?: { source?: string }) => {
     const source = context?.source ?? "";
-    return /^-?\d{16,}$/.test(source) && String(value) !== source && !SCHEMA_LIMITS.has(key) ? source : value;
+    return /^-?\d{16,}$/.test(source) && String(value) !== source ? source : value;
   }) as T;
+}
+
+/** Returns a copy of JSON Schemas from `fromJson` whose limits are numbers again, as providers require. */
+export function withNumericLimits<T>(schemas: T): T {
+  const isLimit = (key: string, value: unknown) => SCHEMA_LIMITS.has(key) && typeof value === "string" && /^-?\d{16,}$/.test(value);
+  return JSON.parse(JSON.stringify(schemas), (key, value: unknown) => (isLimit(key, value) ? Number(value) : value)) as T;
 }
 
 /** HTTP requests to one daemon with one key. Redirects are errors. */

@@ -5,7 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Worker as Thread } from "node:worker_threads";
 import type { Job, JobOptions } from "./api.js";
 import { Client, waitingFor } from "./client.js";
-import { Connection, isTransient, retry, type ConnectionOptions } from "./connection.js";
+import { Connection, isTransient, retry, withNumericLimits, type ConnectionOptions } from "./connection.js";
 import { messageOf } from "./errors.js";
 import { Lease } from "./lease.js";
 import { startIfNeeded, type Stop } from "./local.js";
@@ -258,7 +258,7 @@ export class Worker {
   }
 
   #start(lease: Lease, role: string, info: TaskInfo): Run {
-    const run = new (this.#probe?.RehearsedRun ?? Run)(lease, info);
+    const run = new (this.#probe?.RehearsedRun ?? Run)(lease, { ...info, tools: withNumericLimits(info.tools) });
     const { id } = info.task;
     this.#runs.set(id, run);
     run.signal.addEventListener("abort", () => {

@@ -149,10 +149,10 @@ describe("Client", () => {
     const { jobs } = world.client;
     const seen = [];
     await world.serve(t, "cards", (_, row) => (seen.push(row), "ok"));
-    const file = '{"safe": 9007199254740991, "id": 1234567890123456789, "sim": 89014103211118510721, "round": 1000000000000000000, "rate": 0.12345678901234568}\n';
+    const file = '{"safe": 9007199254740991, "id": 1234567890123456789, "sim": 89014103211118510721, "round": 1000000000000000000, "rate": 0.12345678901234568, "maximum": 9007199254740993}\n';
     const job = await jobs.submit({ name: "cards", bundle: "cards", rows: await jobs.upload("cards.jsonl", file) });
     await jobs.result(job);
-    const row = { safe: 9007199254740991, id: "1234567890123456789", sim: "89014103211118510721", round: 1e18, rate: 0.12345678901234568 };
+    const row = { safe: 9007199254740991, id: "1234567890123456789", sim: "89014103211118510721", round: 1e18, rate: 0.12345678901234568, maximum: "9007199254740993" };
     assert.deepEqual(await jobs.rows(job), [{ ...row, output: "ok", status: "succeeded", error: null }]);
     assert.deepEqual(seen, [row]);
   });

@@ -12,7 +12,8 @@ import { until, World } from "./support/world.js";
 function ownBundle({ dir }) {
   const files = {
     "bundle.toml": 'name = "own"\ndescription = "A bundle with a role for a worker."',
-    "roles/own.md": "---\ndescription: Claims a name.\ntools: [claim]\nanthill:\n  run: {worker: {}}\n---\n",
+    "roles/own.md": "---\ndescription: Claims a name.\ntools: [claim, stock]\nanthill:\n  run: {worker: {}}\n---\n",
+    "tools/stock.toml": 'description = "Counts."\neffect = "read"\nprogram = ["cat"]\narguments = { type = "object", properties.part = { type = "integer", maximum = 9223372036854775807 } }',
     "roles/next.md": "---\ndescription: Reads earlier work.\nanthill:\n  run: {worker: {}}\n  input: outputs\n---\n",
     "plans/default.toml": 'nodes = [{ id = "a", kind = "agent", role = "own" }, { id = "b", kind = "agent", role = "next", deps = ["a"] }]',
   };
@@ -264,8 +265,15 @@ describe("Task", { concurrency: 4 }, () => {
 
   it("calls the tools of a role in a bundle, and passes its work to the next role", async (t) => {
     await world.serve(t, "next", (task, input) => JSON.stringify(input), { declare: false });
-    const result = await resultOf(t, "own", async (task) => (await task.tool("claim", { name: "cellar" })).text, { declare: false });
+    let tools;
+    const result = await resultOf(t, "own", async (task) => ((tools = task.info.tools), await task.tool("claim", { name: "cellar" })).text, { declare: false });
+    assert.equal(tools.find(({ name }) => name === "stock").args.properties.part.maximum, 2 ** 63);
     assert.deepEqual(JSON.parse(result), { kind: "outputs", outputs: ["yours"] });
+  });
+
+  it("keeps the digits of a large integer that a handler returns as raw JSON", async (t) => {
+    const result = await resultOf(t, "raw", () => ({ maximum: JSON.rawJSON("9007199254740993") }), { output: "json" });
+    assert.deepEqual(JSON.parse(result), { maximum: "9007199254740993" });
   });
 
   it("serves the official OpenAI client, streamed and not", async (t) => {
