@@ -44,9 +44,8 @@ fn an_example_before_an_invalid_answer_is_not_the_result() {
         }
         call.says(r#"In the form {"label": "example"}, it is {"label": ["insect"]}."#)
     });
-    team.place.run(format!("{RUN} --out out").split(' ')).ok();
-    assert!(team.place.read("out/label.csv").contains("ant,insect,succeeded"));
-    assert_eq!(team.model.calls().len(), 2);
+    assert_eq!(calls(&team, RUN), 2);
+    assert!(output(&team).contains("ant,insect,succeeded"));
 }
 
 #[test]
