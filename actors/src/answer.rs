@@ -45,11 +45,11 @@ pub fn parse_answer(text: &str, contract: &Contract) -> Result<Value, Vec<Violat
     let last = found.values.pop();
     let has_rival = || {
         let mut earlier = found.values.iter();
-        earlier.any(|value| *value != json!({}) && contract.is_valid(value))
+        earlier.any(|value| has_known_field(value, contract) && contract.is_valid(value))
     };
     match (last, &found.error) {
-        // Where all fields are optional, a `{}` in prose or code after the answer is valid too.
-        (Some(last), _) if last == json!({}) && contract.is_valid(&last) && has_rival() => {
+        // Where all fields are optional, an unrelated object after the answer is valid too, even a `{}` in code.
+        (Some(last), _) if !has_known_field(&last, contract) && contract.is_valid(&last) && has_rival() => {
             Err(vec![flaw(LAST_OBJECT_ADVICE)])
         }
         (Some(last), _) if contract.is_valid(&last) => Ok(contract.strip_lessons(last)),
@@ -62,6 +62,13 @@ pub fn parse_answer(text: &str, contract: &Contract) -> Result<Value, Vec<Violat
         // misleading.
         (_, error) => Err(vec![flaw(error.as_deref().unwrap_or_default())]),
     }
+}
+
+/// Whether an object has a field that the contract declares, or any field if it declares none.
+fn has_known_field(value: &Value, contract: &Contract) -> bool {
+    let declared = contract.schema.schema["properties"].as_object();
+    let mut names = value.as_object().into_iter().flat_map(Map::keys);
+    names.any(|name| declared.is_none_or(|fields| fields.contains_key(name)))
 }
 
 /// Whether an object is a lesson or holds only lessons, and so cannot be the output.

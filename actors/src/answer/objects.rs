@@ -13,7 +13,7 @@
 //!
 //! A malformed object discards all objects before and inside it. They are drafts or fragments, and requesting the
 //! answer again is better than guessing. Its end cannot be found, so a later object counts as inside it if the punctuation
-//! around it is that of a field or a list item. An outline such as `{"claims": [...]}` discards only the objects inside it.
+//! around it is that of a field or a list item. A bare outline such as `{"claims": [...]}` discards nothing.
 //!
 //! The cost is linear in the text, and [`CandidateObjects::bytes_scanned`] counts the bytes scanned. A malformed object is rescanned from
 //! its next brace, at most once per allowed JSON nesting level. An object truncated by the end of the text ends the
@@ -109,7 +109,10 @@ impl ObjectScanner {
                 self.bytes_scanned += (end - start) as u64;
                 let is_fragment = start < self.syntax_error_offset
                     || self.syntax_error_offset > 0 && is_nested(&text[..start], &text[end..]);
-                if !is_fragment {
+                if is_fragment {
+                    // It may be the answer after all, so no earlier object may take its place.
+                    self.discard_drafts();
+                } else {
                     let mut between = text[self.last_end..start].chars();
                     let is_listed = between.all(|c| c.is_whitespace() || c == ',');
                     self.listed = if is_listed { self.listed + 1 } else { 1 };
@@ -133,7 +136,8 @@ impl ObjectScanner {
                 if is_meant && start >= self.syntax_error_offset {
                     self.syntax_error_offset = start + seen;
                     if !is_outline(&text[start..], seen) {
-                        self.record_syntax_error(&error);
+                        self.syntax_error = Some(format!("the answer is not valid JSON: {error}"));
+                        self.discard_drafts();
                     }
                 }
                 start + 1
@@ -142,8 +146,7 @@ impl ObjectScanner {
         }
     }
 
-    fn record_syntax_error(&mut self, error: &serde_json::Error) {
-        self.syntax_error = Some(format!("the answer is not valid JSON: {error}"));
+    fn discard_drafts(&mut self) {
         // Malformed JSON inside reasoning does not discard the objects before the reasoning.
         self.values.truncate(self.reasoning_start.unwrap_or(0));
         if self.reasoning_start.is_none() {

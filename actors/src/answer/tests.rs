@@ -102,11 +102,14 @@ fn an_earlier_object_never_replaces_an_invalid_answer() {
 }
 
 #[test]
-fn an_empty_object_after_the_answer_does_not_replace_it() {
+fn an_unrelated_object_after_the_answer_does_not_replace_it() {
     let card = contract(json!({ "properties": { "sim": { "type": "integer" } } }));
-    let flaws = parse_answer(r#"{"sim": 7} I removed `catch (e) {}`."#, &card);
-    assert_eq!(flaws.expect_err("it is ambiguous")[0].detail, LAST_OBJECT_ADVICE);
-    assert_eq!(parse_answer("There is none, so `{}`: {}", &card), Ok(json!({})));
+    for remark in ["I removed `catch (e) {}`.", r#"The row was {"id": 3}."#] {
+        let flaws = parse_answer(&format!(r#"{{"sim": 7}} {remark}"#), &card);
+        assert_eq!(flaws.expect_err("it is ambiguous")[0].detail, LAST_OBJECT_ADVICE);
+    }
+    let none = r#"The row {"id": 3} has no number, so: {}"#;
+    assert_eq!(parse_answer(none, &card), Ok(json!({})));
 }
 
 #[test]

@@ -167,7 +167,8 @@ fn a_part_of_a_malformed_or_abbreviated_answer_is_no_candidate() {
     }
     let outline = r#"{"children": [...], "home": {"town": "Ulm"}}"#;
     check_none(outline, "no JSON object");
-    check(&format!("{{\"a\": 1}} has the form {outline}"));
+    check(&format!("{outline} is filled in as {{\"a\": 1}}"));
+    check_none(r#"Like {"draft": 0} or {"a": ...}, {"a": 1}"#, "no JSON object");
     check(r#"{"a": oops, so I start again: {"a": 1}"#);
     check("{\"a\": 1} is what `if (x) { // test` returns");
 }
